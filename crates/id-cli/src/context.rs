@@ -8,14 +8,14 @@ use std::{
 use anyhow::{Context, Result};
 use id_client::{
     id_proto::{Network, iroh_base::SecretKey},
-    iroh::Endpoint,
+    iroh::{Endpoint, EndpointAddr},
 };
-use id_node::endpoint::EndpointOptions;
+use id_node::{checkup::LanLookup, endpoint::EndpointOptions};
 use tokio::time::timeout;
 
 use id_render::Document;
 
-use crate::{interrupt::Interrupts, relays::Relays};
+use crate::{environment::variable, interrupt::Interrupts, relays::Relays};
 
 /// Timeout for closing an endpoint. Origin: live peers receive the close at once; waiting longer
 /// only serves unresponsive ones, and would exceed `--timeout`.
@@ -51,6 +51,8 @@ impl std::fmt::Debug for Learn {
 #[derive(Debug)]
 struct Bound {
     endpoint: Endpoint,
+    /// Added to the endpoint when a command first needs it.
+    lan: Option<LanLookup>,
     /// The cache key, if later commands may reuse the endpoint.
     kept: Option<(Relays, Option<SecretKey>)>,
 }
@@ -106,6 +108,20 @@ impl CommandContext {
         }
     }
 
+    /// Lets `endpoint` find nodes on the local network, if one of `nodes` has no IP address.
+    pub(crate) fn locate(&self, endpoint: &Endpoint, network: &Network, nodes: &[EndpointAddr]) {
+        let is_forbidden = variable("ID_CLI_NO_MDNS").is_some_and(|it| it == "true");
+        if is_forbidden || nodes.iter().all(|it| it.ip_addrs().next().is_some()) {
+            return;
+        }
+        for bound in self.bound().iter_mut().filter(|it| it.endpoint.id() == endpoint.id()) {
+            if let (None, Ok(lookups)) = (&bound.lan, bound.endpoint.address_lookup()) {
+                lookups.add(bound.lan.insert(LanLookup::default()).clone());
+            }
+            bound.lan.iter().for_each(|lan| lan.search(network));
+        }
+    }
+
     /// Binds an unshared endpoint, for commands that accept connections.
     pub(crate) async fn own_endpoint(
         &self,
@@ -123,7 +139,7 @@ impl CommandContext {
     ) -> Result<Endpoint> {
         let options = EndpointOptions { secret_key, ..EndpointOptions::default() };
         let endpoint = relay.bind(options).await.context("can't open a socket")?;
-        self.bound().push(Bound { endpoint: endpoint.clone(), kept });
+        self.bound().push(Bound { endpoint: endpoint.clone(), lan: None, kept });
         Ok(endpoint)
     }
 

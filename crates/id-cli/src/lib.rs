@@ -10,6 +10,7 @@ mod clock;
 mod commands;
 mod context;
 mod doctor;
+mod environment;
 mod exit;
 mod filter;
 mod interrupt;

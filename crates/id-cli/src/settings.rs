@@ -14,7 +14,6 @@ mod tilde;
 mod watch;
 
 use std::{
-    env,
     ffi::OsString,
     num::NonZeroUsize,
     path::{Path, PathBuf},
@@ -25,7 +24,7 @@ use anyhow::{Context, Result};
 use id_client::{
     Depth, Limits,
     id_proto::{
-        Invitation, Network, PeerRef, Ticket,
+        DEFAULT_TOPIC, Invitation, Network, PeerRef, Ticket,
         hub::Hub,
         iroh_base::{EndpointAddr, PublicKey, SecretKey},
     },
@@ -33,9 +32,10 @@ use id_client::{
 use id_node::{
     config::{at_relays, read_secret},
     endpoint::Relay,
-    text::{seen, without_line_end},
+    text::seen,
 };
 
+pub(crate) use crate::environment::variable;
 use crate::{
     cli::{
         At, CrawlArgs, ExplainArgs, ForgetArgs, NetworkArgs, PeersArgs, PingArgs, StatusArgs,
@@ -75,13 +75,17 @@ pub(crate) struct PeersSettings {
     pub(crate) relay: Relays,
     /// The client's key; ephemeral if `None`.
     pub(crate) key: Option<SecretKey>,
-    /// Whether the gossip listener uses mDNS.
+    /// Whether a gossip listener goes on to crawl the peers that it has heard.
+    pub(crate) crawls: bool,
+    /// Whether mDNS finds nodes for a gossip listener, and locates bare ids.
     pub(crate) mdns: bool,
     /// DNS names through which the gossip listener bootstraps.
     pub(crate) bootstrap_dns: Vec<String>,
     pub(crate) limits: Limits,
     /// Whether the first seed is this machine's node.
     pub(crate) is_local: bool,
+    /// The data directory of that node.
+    pub(crate) local_dir: Option<PathBuf>,
     /// Whether the only seed is this machine's node, and its table is taken as verified.
     pub(crate) trusts_seed: bool,
     pub(crate) max_concurrency: NonZeroUsize,
@@ -128,18 +132,22 @@ impl PeersSettings {
         let node = args.node.as_ref().map(|node| named(node, &relay.servers));
         let more = bootstrap.iter().flat_map(|peers| named(peers, &relay.servers)).collect();
         let format = if args.json { Format::Json } else { args.format };
-        let (mut key, mut is_local) = (None, false);
+        let (mut key, mut is_local, mut local_dir) = (None, false, None);
         let local = || {
             let local = LocalNode::find(args.network.data_dir.as_deref())?;
             (key, is_local) = (local.key(), local.runs());
+            local_dir = local.data_dir().filter(|_| is_local).map(Path::to_owned);
             Ok(local)
         };
         let handover = handover::handover(&args, &network)?;
         if args.probe && format != Format::Json {
             return Err(CliError::usage("--probe: only --json has `direct_ip`").into());
         }
-        let asks = args.check || args.probe || args.resume.is_some();
-        let wanted = if asks { Wanted::Rpc } else { wanted };
+        let crawls = args.needs_queries();
+        // These options never fall back to gossip, so that a check fails if the node is down.
+        let needs_node = args.check || args.probe || args.resume.is_some();
+        let is_rpc = wanted == Wanted::Either && (needs_node || crawls && !bootstrap.is_empty());
+        let wanted = if is_rpc { Wanted::Rpc } else { wanted };
         let shows_edges = shows_edges(format, args.edges)?;
         let source = Source::choose(wanted, node.as_deref(), more, local, &network)?;
         let NetworkArgs { topic, data_dir, .. } = &args.network;
@@ -161,6 +169,8 @@ impl PeersSettings {
                 ..limits(&args.crawl)
             },
             is_local,
+            local_dir,
+            crawls,
             trusts_seed: false,
             min_peers: args.min_peers,
             expected: args.expect,
@@ -457,6 +467,15 @@ fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Re
             _ => {}
         }
     }
+    // The topic of this machine's network needs no secret.
+    if let (Some(topic), None, false) = (&args.topic, &secret, is_invited)
+        && seen(topic) != DEFAULT_TOPIC
+        && let Ok(local) = LocalNode::find(args.data_dir.as_deref())
+        && let Some(network) = local.network().filter(|it| it.topic == seen(topic))
+        && concerns(&local, &network, &peers)
+    {
+        return Ok(network);
+    }
     let as_seen = |text: Option<&str>| text.map(seen);
     let (topic, secret) = (as_seen(args.topic.as_deref()), as_seen(secret.as_deref()));
     Ok(Invitation::choose(topic.as_deref(), secret.as_deref(), peers))
@@ -508,6 +527,7 @@ fn relay<'a>(
     match (&args.relay, variable("ID_CLI_RELAY")) {
         _ if args.no_relay => Ok(Relays::NONE),
         (Some(relay), _) => Ok(Relays::only(relay.clone())),
+        _ if args.internet => Ok(Relays::only(Relay::Default)),
         (None, Some(text)) => {
             let relay = unicode("ID_CLI_RELAY", text)?.parse().map(Relays::only);
             Ok(relay.map_err(|error| CliError::usage(format!("ID_CLI_RELAY: {error}")))?)
@@ -526,11 +546,6 @@ fn relay<'a>(
 /// Returns the default relays. A private network contacts no third party by default.
 fn default_relay(network: &Network) -> Relay {
     if network.is_private() { Relay::Disabled } else { Relay::Default }
-}
-
-/// Returns an environment variable without its line end; an empty one counts as unset.
-pub(crate) fn variable(name: &str) -> Option<OsString> {
-    env::var_os(name).map(without_line_end).filter(|value| !value.is_empty())
 }
 
 fn unicode(variable: &str, value: OsString) -> Result<String, CliError> {

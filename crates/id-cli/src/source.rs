@@ -45,7 +45,14 @@ impl Source {
         match (wanted, local.in_network(network)?) {
             (Wanted::Gossip, addr) => Ok(Self::Gossip(with_more(addr.as_slice()))),
             (_, Some(addr)) => Ok(Self::Rpc(with_more(&[addr]))),
-            (Wanted::Rpc, None) if more.is_empty() => Err(local.missing().into()),
+            (Wanted::Rpc, None) if more.is_empty() => {
+                let error = local.missing();
+                let hint = format!(
+                    "{}; `peers --gossip` needs no node",
+                    error.hint.as_deref().unwrap_or_default()
+                );
+                Err(error.with_hint(hint).into())
+            }
             (Wanted::Rpc, None) => Ok(Self::Rpc(more)),
             (Wanted::Either, None) => Ok(Self::Gossip(more)),
         }

@@ -94,6 +94,11 @@ impl Client {
         Self { timeout, ..self }
     }
 
+    /// Returns whether a listing merges the tables of several secrets.
+    pub(crate) fn has_other_secrets(&self) -> bool {
+        !self.network.accepted().is_empty()
+    }
+
     /// Replaces the endpoint.
     pub(crate) fn through(self, endpoint: Endpoint) -> Self {
         Self { endpoint, ..self }
@@ -148,6 +153,9 @@ impl Client {
     /// after the last entry or the first error; entries before an error are valid. It is an error if
     /// all entries are invalid, as those of a node in another network are.
     ///
+    /// A table that is still filling ends in [`FailKind::Busy`]. That of an isolated node is short
+    /// without an error: [`Target::peers`](crate::Target::peers) checks for both.
+    ///
     /// The entries have all their tags, unless `peer` [lacks them](SignedAnnouncement::missing_tags).
     pub fn list_peers(
         &self,
@@ -191,8 +199,12 @@ impl Client {
             let tags = network_tags.clone();
             checker.clone().run(move || check_entries(&page, tags)).map(Ok)
         };
+        let (me, network) = (self.endpoint.id(), self.network.clone());
         let pages = session.map_ok(move |session| {
-            let pages = session.list_peers(max_entries).map_ok(check).try_buffered(n_threads);
+            let (first, others) =
+                (session.list_peers(max_entries), session.of_other_secrets(me, &network));
+            let pages = merged_tables::tables(first.boxed(), others, max_entries);
+            let pages = pages.map_ok(check).try_buffered(n_threads);
             require_valid_entry(pages)
                 .and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok))
         });

@@ -43,10 +43,12 @@ pub enum FailKind {
     NoBlob,
     /// The peer has reached its limit of names or blobs.
     Full,
-    /// The peer is overloaded, or the client exceeded a rate limit.
+    /// The peer is overloaded or still filling its table, or the client exceeded a rate limit.
     Busy,
     /// The peer reported an internal error.
     Internal,
+    /// The peer has responded, but its list may lack peers: see [`crate::Target::list`].
+    Incomplete,
 }
 
 impl FailKind {
@@ -70,6 +72,7 @@ impl FailKind {
         Self::Full,
         Self::Busy,
         Self::Internal,
+        Self::Incomplete,
     ];
 
     /// Returns whether a prompt retry may succeed: the peer was busy, or the connection was lost.
@@ -101,6 +104,7 @@ impl FailKind {
             Self::Full => "full",
             Self::Busy => "busy",
             Self::Internal => "internal",
+            Self::Incomplete => "incomplete",
         }
     }
 }

@@ -42,7 +42,7 @@ pub use self::{
     head_start::{connect_direct_first, subnet, with_head_start},
     lookup::Uplinks,
 };
-use crate::{AddressPolicy, Client, Depth, Limits, quic::crypto_provider};
+use crate::{AddressPolicy, Client, Depth, Limits, PathKind, Route, quic::crypto_provider};
 
 /// Timeout for finding the hubs before a crawl. Origin: two requests, each with a retransmission.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -144,15 +144,24 @@ impl Hubs {
     /// Returns the peers that have an open connection, each with whether its path is direct.
     #[doc(hidden)]
     pub fn paths(&self) -> BTreeMap<PublicKey, bool> {
-        let (connections, mut paths) = (self.lock().connections.clone(), BTreeMap::new());
+        self.routes().into_iter().map(|(peer, it)| (peer, it.path == PathKind::Direct)).collect()
+    }
+
+    /// Returns the route to each peer that has an open connection.
+    #[doc(hidden)]
+    pub fn routes(&self) -> BTreeMap<PublicKey, Route> {
+        let (connections, mut routes) = (self.lock().connections.clone(), BTreeMap::new());
         let open = connections.iter().filter_map(WeakConnectionHandle::upgrade);
         for connection in open.filter(|it| it.close_reason().is_none()) {
-            if let Some(path) = connection.paths().iter().find(|it| it.is_selected()) {
-                // A new connection may not have moved to the direct path of the others yet.
-                *paths.entry(connection.remote_id()).or_default() |= path.remote_addr().is_ip();
+            let Some(route) = Route::of(&connection) else { continue };
+            let rank = |it: Route| (it.path == PathKind::Relay, it.rtt);
+            let best = routes.entry(connection.remote_id()).or_insert(route);
+            // A new connection may not have moved to the direct path of the others yet.
+            if rank(route) < rank(*best) {
+                *best = route;
             }
         }
-        paths
+        routes
     }
 
     /// Returns the token by which the endpoint `me` proves the secret.

@@ -32,6 +32,7 @@
 //!   plausible timestamp. See [`RejectReason`].
 //! - A length claimed by a peer never determines an allocation. See [`frame`].
 //! - Announced addresses in local networks are dialled only as [`AddressPolicy`] allows.
+//! - [`Target`] never passes a short list off as complete. See [`Verdict`].
 //! - A peer's failure is recorded in the report, and never fails the crawl.
 //! - Nothing is printed, and no file is written.
 #![forbid(unsafe_code)]
@@ -49,10 +50,12 @@ mod hubs;
 pub mod memory;
 mod misdial;
 mod quic;
+mod standing;
 mod target;
 mod transport;
 #[cfg(feature = "test-util")]
 pub mod untrusted;
+mod verdict;
 mod verification;
 
 #[doc(no_inline)]
@@ -64,7 +67,9 @@ pub use hubs::Hubs;
 pub use id_proto;
 pub use id_proto::Network;
 pub use iroh;
-pub use target::Target;
+pub use standing::{Standing, StandingState};
+pub use target::{PeerList, Target};
+pub use verdict::Verdict;
 
 /// The details of reports, resumed crawls, custom transports and endpoint settings.
 ///
@@ -89,6 +94,7 @@ pub mod advanced {
         },
         target::ParseTargetError,
         transport::{PathKind, Reply, Route, Transport},
+        verdict::StartNode,
         verification::{CheckedPage, UncheckedPage},
     };
 }

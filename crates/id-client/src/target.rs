@@ -1,8 +1,7 @@
 //! The short path from a ticket or an id to a list of peers.
 
-use std::str::FromStr;
+use std::{str::FromStr, time::Duration};
 
-use futures::TryStreamExt;
 use id_proto::{
     Invitation, Network, PeerRef, SignedAnnouncement,
     hub::{self, Hub},
@@ -17,12 +16,16 @@ use iroh::{
 };
 
 use crate::{
-    Hubs,
+    Hubs, StartNode, StopReason, Verdict,
     client::Client,
+    clock::Instant,
     crawl::{CrawlReport, Crawler, Limits},
     error::{AskError, FailKind},
     quic::{compatible_crypto_provider, crypto_provider},
 };
+
+/// How long a listing waits for a table that is filling. Origin: a node searches for 15 s.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node to query and its network, parsed from a node id, `id@ip:port` or a ticket.
 ///
@@ -36,6 +39,16 @@ pub struct Target {
     node: PeerRef,
     network: Network,
     hubs: Hubs,
+}
+
+/// The result of [`Target::list`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct PeerList {
+    /// The verified announcements of the node and its peers.
+    pub peers: Vec<SignedAnnouncement>,
+    /// Whether they are all, or why not.
+    pub verdict: Verdict,
 }
 
 /// An error parsing a [`Target`].
@@ -66,43 +79,83 @@ impl Target {
         Self::new(self.node, network)
     }
 
-    /// Returns the verified announcements of the node and its peers.
+    /// Returns the verified announcements of the node and all its peers.
     ///
     /// # Errors
     ///
-    /// Fails if none of the ticket's nodes responds, or if they are in another network.
+    /// Fails like [`Self::list`], and with [`FailKind::Incomplete`] if the list may lack peers, as
+    /// that of an isolated or revoked node does.
     pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<SignedAnnouncement>, AskError> {
+        let PeerList { peers, verdict } = self.list(endpoint).await?;
+        match verdict {
+            Verdict::Complete => Ok(peers),
+            Verdict::Truncated(error) => Err(error),
+            verdict => Err(AskError::new(FailKind::Incomplete, verdict)),
+        }
+    }
+
+    /// Returns the first complete list among those of the ticket's nodes, or else the first partial
+    /// one. Waits for up to 20 s while a node's table is filling.
+    ///
+    /// # Errors
+    ///
+    /// Fails if none of the ticket's nodes responds, or if they are in another network. Fails with
+    /// [`FailKind::Busy`] if an endpoint keeps listing more than once a second.
+    pub async fn list(&self, endpoint: &Endpoint) -> Result<PeerList, AskError> {
         self.check()?;
-        let client = Client::new(endpoint.clone()).with_network(self.network.clone());
-        let mut result = Ok(Vec::new());
-        for node in self.node.addrs() {
-            result =
-                client.list_peers(node.clone()).map_ok(|it| it.announcement).try_collect().await;
-            if result.is_ok() {
-                break;
-            }
+        let (client, started) = (self.client(endpoint), Instant::now());
+        let mut result = Err(AskError::new(FailKind::NoAddress, "the ticket names no peer"));
+        for addr in self.node.addrs() {
+            let mut node = StartNode::query(&client, addr.clone()).await;
+            node.await_table(JOIN_TIMEOUT.saturating_sub(started.elapsed())).await;
+            result = match node.list().await {
+                (peers, verdict @ Verdict::Complete) => return Ok(PeerList { peers, verdict }),
+                (_, Verdict::Failed(error)) => result.or(Err(error)),
+                (peers, verdict) => result.or(Ok(PeerList { peers, verdict })),
+            };
         }
         result
     }
 
     /// Crawls the network from the node. [`Crawler`] has more options, and reports progress.
     ///
+    /// Waits for up to half of the timeout while the node's table is filling. If its list may lack
+    /// peers, the report is not [complete](CrawlReport::is_complete).
+    ///
     /// # Errors
     ///
-    /// Fails like [`Self::peers`]. The failures of other peers are in the report.
+    /// Fails like [`Self::list`]. The failures of other peers are in the report.
     pub async fn crawl(
         &self,
         endpoint: &Endpoint,
         limits: Limits,
     ) -> Result<CrawlReport, AskError> {
         self.check()?;
-        let (crawler, seeds) = (Crawler::builder(endpoint.clone()), self.node.addrs().to_vec());
+        let (seeds, started) = (self.node.addrs(), Instant::now());
+        let client = self.client(endpoint);
+        let mut first = StartNode::query_briefly(&client, seeds[0].clone(), limits.timeout).await;
+        first.await_table((limits.timeout / 2).min(JOIN_TIMEOUT)).await;
+        let waited = started.elapsed();
         if let Some(hubs) = Hubs::of(endpoint) {
-            hubs.discover(endpoint, &seeds, &limits).await;
+            hubs.discover(endpoint, seeds, &limits).await;
         }
-        let crawler = crawler.network(self.network.clone());
-        let report = crawler.seeds(seeds).limits(limits).start().run().await;
-        report.failure().map_or(Ok(report), Err)
+        let rest = Limits { timeout: limits.timeout.saturating_sub(waited), ..limits.clone() };
+        let crawler = Crawler::builder(endpoint.clone()).network(self.network.clone());
+        let mut report = crawler.seeds(seeds.to_vec()).limits(rest).start().run().await;
+        (report.limits, report.duration) = (limits, report.duration + waited);
+        match Verdict::of_crawl(&report, &client, seeds, Some(&first)).await {
+            Verdict::Complete => {}
+            Verdict::Doubtful(_) => _ = report.stopped_by.get_or_insert(StopReason::Incomplete),
+            Verdict::Truncated(_) | Verdict::Failed(_) => {
+                report.failure().map_or(Ok(()), Err)?;
+                report.stopped_by.get_or_insert(StopReason::Incomplete);
+            }
+        }
+        Ok(report)
+    }
+
+    fn client(&self, endpoint: &Endpoint) -> Client {
+        Client::new(endpoint.clone()).with_network(self.network.clone())
     }
 
     /// Returns the nodes without their hubs, which admit only an endpoint of this preset.

@@ -9,10 +9,12 @@ pub(crate) mod callers;
 mod dispatch;
 mod handlers;
 mod keyrings;
+mod listing;
 #[cfg(feature = "blobs")]
 mod names;
 pub(crate) mod networks;
 pub(crate) mod operator;
+mod paths;
 mod revoked;
 mod secrets;
 #[cfg(any(test, feature = "test-util"))]
@@ -38,6 +40,7 @@ use iroh::{
     },
     protocol::{AcceptError, IncomingFilter, IncomingFilterOutcome, ProtocolHandler},
 };
+pub(crate) use listing::MAX_SYNC_ENTRIES;
 pub(crate) use secrets::{ChangeRequest, SecretsChange, SecretsHandle};
 use tokio::{
     sync::Semaphore,

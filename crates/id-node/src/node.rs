@@ -486,6 +486,12 @@ impl Observer {
         entries.filter(|entry| entry.source != Source::Own).collect()
     }
 
+    /// Returns whether the observer has yet to receive a neighbour's table.
+    #[doc(hidden)]
+    pub fn is_joining(&self) -> bool {
+        self.node.discovery.try_peers().is_err_and(|it| it.is_joining())
+    }
+
     /// Returns the number of gossip neighbours.
     pub fn n_neighbours(&self) -> usize {
         self.node.view().neighbours.len()

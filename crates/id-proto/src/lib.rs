@@ -78,7 +78,7 @@ pub use names::{
 };
 pub use network::{DEFAULT_SECRET, DEFAULT_TOPIC, MembershipProof, Network, NetworkTag};
 #[cfg(feature = "service")]
-pub use paths::{PathsRequest, PeerPath};
+pub use paths::{PathsRequest, PeerPath, PeerRoute, RoutesRequest};
 pub use peer::{INVISIBLE, Invitation, PeerRef, Ticket};
 pub use query::{
     About, ErrorCode, ErrorResponse, PeerEntry, PeersPage, RpcResponse, SealedEntry, Source,

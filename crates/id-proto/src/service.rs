@@ -18,7 +18,7 @@ use crate::{
         CopyRequest, DeleteRequest, FindRequest, GetRequest, ListRequest, PutRequest, RenameRequest,
     },
     network::MembershipProof,
-    paths::PathsRequest,
+    paths::{PathsRequest, RoutesRequest},
     query::RpcResponse,
     reconcile::ReconcileRequest,
     roster::{BucketDigests, Summary},
@@ -133,6 +133,9 @@ service! {
         /// Requests the addresses at which the server has reached its peers, in pages of
         /// [`PeerPath`](crate::PeerPath)s. Only for callers on the server's machine.
         Paths(PathsRequest) => mpsc,
+        /// Requests the kind and round-trip time of the server's paths, in pages of
+        /// [`PeerRoute`](crate::PeerRoute)s. Only for callers on the server's machine.
+        Routes(RoutesRequest) => mpsc,
     }
 }
 

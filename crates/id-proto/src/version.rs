@@ -9,8 +9,8 @@ pub const META_ALPN: &[u8] = b"id/meta/1";
 /// A version of the RPC protocol, documented by the requests that it adds.
 ///
 /// The releases at commits 9d15a8b and a7b9fe7 support versions 1 to 4, and ec6c41b versions 1 to
-/// 6. All three report the program version 0.1.0. Release 0.1.1 adds versions 7 to 10, and
-/// 0.1.2 version 11.
+/// 6. All three report the program version 0.1.0. Release 0.1.1 adds versions 7 to 10,
+/// 0.1.2 version 11, and 0.1.5 version 12.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ProtocolVersion {
@@ -36,6 +36,8 @@ pub enum ProtocolVersion {
     V10 = 10,
     /// Adds `Paths`.
     V11 = 11,
+    /// Adds `Routes`.
+    V12 = 12,
 }
 
 impl ProtocolVersion {
@@ -52,6 +54,7 @@ impl ProtocolVersion {
         Self::V9,
         Self::V10,
         Self::V11,
+        Self::V12,
     ];
 
     /// Returns the number used in the response to `Whoami`.
@@ -115,6 +118,7 @@ pub const REGISTRY: &[WireEnum] = &[
             "Tags",
             "Reconcile",
             "Paths",
+            "Routes",
         ],
     },
     WireEnum {

@@ -122,6 +122,7 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_TAGS,
             &vectors::REQUEST_RECONCILE,
             &vectors::REQUEST_PATHS,
+            &vectors::REQUEST_ROUTES,
         ],
     },
     Decoder {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use id_client::{
-    CrawlReport, StopReason,
+    CrawlReport, StopReason, Verdict,
     id_proto::{
         PeerState, SignedAnnouncement, TagFilter, hub, limits::MAX_INLINE_TAGS_LEN,
         services::is_offer_tag,
@@ -59,6 +59,14 @@ impl Extras {
         let mut tags = TagTable::default();
         announcements.into_iter().for_each(|announcement| tags.add(announcement));
         Self { tags: Some(tags), ..Self::default() }
+    }
+
+    /// Marks `document` as incomplete, unless the `verdict` on its list is that it is complete.
+    pub fn apply_verdict(&mut self, document: &mut Document, verdict: &Verdict) {
+        document.crawl.complete &= verdict.is_complete();
+        if let Some(standing) = verdict.standing() {
+            self.distrust(document, standing.state.as_str());
+        }
     }
 
     /// Marks `document` as incomplete because of the `standing` of the node that has listed it.

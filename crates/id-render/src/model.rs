@@ -289,8 +289,12 @@ impl Document {
         let crawl = Crawl {
             source: SourceKind::Rpc,
             depth: Some(depth_number(report.limits.max_depth)),
-            complete: report.stopped_by.is_none(),
-            stopped_by: report.stopped_by.map(StopReason::as_str),
+            complete: report.is_complete(),
+            // In documents, only a limit or an interrupt stops a crawl.
+            stopped_by: report
+                .stopped_by
+                .filter(|it| *it != StopReason::Incomplete)
+                .map(StopReason::as_str),
             duration_ms: millis(report.duration),
             limits: LimitsInfo::new(&report.limits),
         };

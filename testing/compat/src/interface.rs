@@ -131,8 +131,9 @@ fn describe(mut cargo: Command, rustdoc: &Path, dir: &Path) -> Result<()> {
     let load = |name: &str| read(&dir.join("doc").join(format!("{}.json", name.replace('-', "_"))));
     for library in LIBRARIES {
         let mut whole = load(library)?;
-        // id-node re-exports id-discovery. In a7b9fe7 it was the other way round.
-        for inner in [DISCOVERY, NODE] {
+        // id-node re-exports id-discovery. In a7b9fe7 it was the other way round. Both re-export
+        // types of id-client.
+        for inner in [DISCOVERY, NODE, "id-client"] {
             let name = inner.replace('-', "_");
             let mut crates = whole["external_crates"].as_object().into_iter().flatten();
             if crates.any(|(_, it)| it["name"] == *name) {

@@ -10,7 +10,7 @@ use crate::source;
 type Layers = &'static [&'static [&'static str]];
 
 pub(super) const CLI: Layers = &[
-    &["clock", "doctor", "exit", "filter", "relays", "wrap"],
+    &["clock", "doctor", "environment", "exit", "filter", "relays", "wrap"],
     &["changes", "interrupt", "local_node", "stderr"],
     &["context", "output", "progress", "source", "usage"],
     &["cli", "known"],

@@ -26,6 +26,12 @@ pub(crate) struct NetworkArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) topic_secret_file: Option<PathBuf>,
 
+    /// Find and reach the nodes of a private network through the mainline DHT and n0's relays
+    ///
+    /// For nodes that run with --internet. Not needed beside such a node. --relay takes precedence.
+    #[arg(long, env = "ID_CLI_INTERNET", hide_env_values = true, value_parser = BoolishValueParser::new())]
+    pub(crate) internet: bool,
+
     /// Relay servers [env: ID_CLI_RELAY]
     ///
     /// `disabled` contacts no third party, and `default` uses n0's relays and lookup services; or

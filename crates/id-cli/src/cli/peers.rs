@@ -35,7 +35,7 @@ The table is for reading and may change; scripts use tsv, json or jsonl.";
 pub(crate) struct PeersArgs {
     // First, because the other fields remove their arguments from the matches.
     #[command(flatten)]
-    has_crawl_option: HasCrawlOption,
+    given: GivenOptions,
 
     /// Node to start from [default: this machine's node]
     pub(crate) node: Option<PeerRef>,
@@ -45,13 +45,15 @@ pub(crate) struct PeersArgs {
     pub(crate) rpc: bool,
 
     /// Listen for announcements instead of querying nodes
+    ///
+    /// With --depth or another option that needs queries, the nodes heard are then crawled.
     #[arg(long)]
     pub(crate) gossip: bool,
 
     #[command(flatten)]
     pub(crate) crawl: CrawlArgs,
 
-    /// With --gossip: don't look for nodes on the local network
+    /// Don't look for nodes on the local network
     #[arg(long, env = "ID_CLI_NO_MDNS", hide_env_values = true, num_args = 0..=1,
           require_equals = true, default_value_t = false, default_missing_value = "true",
           hide_default_value = true, hide_possible_values = true, hide_short_help = true)]
@@ -80,11 +82,11 @@ pub(crate) struct PeersArgs {
     /// Exit with 3 if the network is split, or if that can't be ruled out
     ///
     /// Compares the peer tables of all nodes that respond.
-    #[arg(long, conflicts_with = "gossip")]
+    #[arg(long)]
     pub(crate) check: bool,
 
     /// Save progress in this file, and resume an interrupted crawl from it
-    #[arg(long, value_name = "FILE", conflicts_with = "gossip", hide_short_help = true)]
+    #[arg(long, value_name = "FILE", hide_short_help = true)]
     pub(crate) resume: Option<PathBuf>,
 
     /// Import the peers found into this machine's node, which validates each one
@@ -126,7 +128,7 @@ pub(crate) struct PeersArgs {
     ///
     /// Without it, `direct_ip` is only set for peers that were reached on the local network.
     /// Reach a peer that has none, as behind NAT, with `id-cli forward`.
-    #[arg(long, conflicts_with = "gossip", hide_short_help = true)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) probe: bool,
 
     /// In json and jsonl, include which node listed which peer, and how long ago
@@ -164,27 +166,35 @@ impl PeersArgs {
     /// Returns whether the output is the table for people, and no option calls for a crawl.
     pub(crate) fn is_plain_table(&self) -> bool {
         let is_table = self.format == Format::Table && !self.json;
-        is_table && !self.has_crawl_option.0 && self.crawl.bootstrap.is_empty()
+        is_table && self.given.0.is_empty() && self.crawl.bootstrap.is_empty()
+    }
+
+    /// Returns whether an option has no effect unless nodes are queried.
+    pub(crate) fn needs_queries(&self) -> bool {
+        self.given.0.iter().any(|it| matches!(*it, "depth" | "concurrency" | "check" | "resume"))
+            || self.probe
+            || self.edges
+            || self.status.iter().any(|it| matches!(it, Only::Answered | Only::Failed))
     }
 }
 
-/// Whether the command line has one of [`CRAWL_OPTIONS`], even with its default value.
+/// The [`CRAWL_OPTIONS`] on the command line, even those with their default value.
 #[derive(Debug, Clone)]
-struct HasCrawlOption(bool);
+struct GivenOptions(Vec<&'static str>);
 
-impl FromArgMatches for HasCrawlOption {
+impl FromArgMatches for GivenOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        Ok(Self(CRAWL_OPTIONS.into_iter().any(is_given)))
+        let is_given = |id: &&str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        Ok(Self(CRAWL_OPTIONS.into_iter().filter(is_given).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.0 |= Self::from_arg_matches(matches)?.0;
+        self.0.extend(Self::from_arg_matches(matches)?.0);
         Ok(())
     }
 }
 
-impl Args for HasCrawlOption {
+impl Args for GivenOptions {
     fn augment_args(command: Command) -> Command {
         command
     }

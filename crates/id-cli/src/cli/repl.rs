@@ -126,6 +126,7 @@ impl NetworkArgs {
             self.data_dir.clone_from(&session.data_dir);
         }
         self.local |= session.local;
+        self.internet |= session.internet;
         if self.topic_secret.is_none() && self.topic_secret_file.is_none() {
             self.topic_secret.clone_from(&session.topic_secret);
             self.topic_secret_file.clone_from(&session.topic_secret_file);

@@ -7,10 +7,9 @@ use std::{
 };
 
 use id_client::{
-    AskError, Client, Session,
-    id_proto::{PeerState, StatusReport, iroh_base::EndpointAddr},
+    AskError, Client, FailKind, Standing, StartNode, Verdict,
+    id_proto::{NetworkTag, PeerState, StatusReport, iroh_base::EndpointAddr},
 };
-use id_node::{Standing, StandingState};
 use id_render::{Absence, GonePeer, sanitize, text};
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +18,10 @@ use crate::{
     relays::Relays, stderr,
 };
 
-/// Origin: a join takes a few round trips, and a node serves many more requests.
+/// How long this machine's node may refuse a secret while it changes to another. Origin: it waits
+/// 2 s for its disk.
+const SWITCH_TIME: Duration = Duration::from_secs(4);
+/// Delay before a query is repeated. Origin: a guess; a save of the keyring.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a wait lasts before it is mentioned. Origin: people start to wonder.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -29,14 +31,10 @@ pub(super) async fn absence(client: Client, node: EndpointAddr) -> Result<Absenc
     Ok(Absence::of(client.connect(node).await?.states().await?, SystemTime::now()))
 }
 
-/// Queries a node for its standing, and returns it if the node's list cannot be trusted.
-pub(super) async fn doubt(client: Client, node: EndpointAddr) -> Option<Standing> {
-    Standing::doubt_in(client.connect(node).await.ok()?.status().await.ok()?)
-}
-
-/// Returns the message for a list from a node with this standing.
-pub(super) fn incomplete(standing: &Standing) -> String {
-    format!("the list is incomplete, because the node is {}", sanitize::text(&standing.to_string()))
+/// Returns the message for a list that a node has sent, unless it is complete.
+pub(super) fn incomplete(verdict: &Verdict) -> Option<String> {
+    let is_partial = !matches!(verdict, Verdict::Complete | Verdict::Failed(_));
+    is_partial.then(|| sanitize::text(&verdict.to_string()).into_owned())
 }
 
 /// Returns a counter, or 0 if the node's release lacks it.
@@ -46,41 +44,62 @@ pub(super) fn counter(status: &StatusReport, name: &str) -> u64 {
 
 /// Returns the node's standing as text, if it has lost its membership.
 pub(super) fn lost_membership(mut status: StatusReport) -> Option<String> {
-    let standing = Standing::take_from(&mut status.channels).filter(is_out)?;
+    let standing = Standing::take_from(&mut status.channels).filter(|it| it.state.is_out())?;
     Some(format!("the node is {}", sanitize::text(&standing.to_string())))
 }
 
-fn is_out(standing: &Standing) -> bool {
-    matches!(standing.state, StandingState::Revoked | StandingState::Expired)
+/// A command's wait for a complete list, which lasts for at most half of its timeout.
+#[derive(Debug)]
+pub(super) struct TableWait {
+    pub(super) started: Instant,
+    limit: Duration,
+    prints_note: bool,
+    /// The last secret that was refused, and since when.
+    refused: Option<(NetworkTag, Instant)>,
 }
 
-/// What a node has last reported about its list.
-#[derive(Debug, Default)]
-pub(super) struct Readiness {
-    pub(super) is_joining: bool,
-    /// The node's standing, if its list cannot be trusted for another reason.
-    pub(super) doubt: Option<Standing>,
-}
-
-/// Waits until the node has joined, or has found that it cannot.
-pub(super) async fn await_join(node: &Session, deadline: Instant, prints_notes: bool) -> Readiness {
-    let (mut last, mut note_at) =
-        (Readiness::default(), prints_notes.then(|| Instant::now() + QUIET_TIME));
-    while let Ok(status) = node.status().await {
-        let is_starting = counter(&status, "joining") > 0;
-        let mut doubt = Standing::doubt_in(status);
-        let is_joining = doubt.take_if(|it| it.state == StandingState::Joining).is_some();
-        let is_out = doubt.as_ref().is_some_and(is_out);
-        last = Readiness { is_joining: (is_joining || is_starting) && !is_out, doubt };
-        if !last.is_joining || Instant::now() >= deadline {
-            break;
-        }
-        if note_at.take_if(|at| Instant::now() >= *at).is_some() {
-            stderr::note("the node has just started; waiting for it to find its peers");
-        }
-        sleep(POLL_INTERVAL).await;
+impl TableWait {
+    pub(super) fn new(timeout: Duration, prints_note: bool) -> Self {
+        Self { started: Instant::now(), limit: timeout / 2, prints_note, refused: None }
     }
-    last
+
+    fn time_left(&self) -> Duration {
+        self.limit.saturating_sub(self.started.elapsed())
+    }
+
+    /// Waits while the node's table is filling.
+    pub(super) async fn until_filled(&mut self, node: &mut StartNode) {
+        node.await_table(self.time_left().min(QUIET_TIME)).await;
+        if let Some(standing) = node.verdict().standing().filter(|it| it.is_joining())
+            && !self.time_left().is_zero()
+            && std::mem::take(&mut self.prints_note)
+        {
+            let cause = sanitize::text(&standing.cause);
+            stderr::note(&format!(
+                "the node is joining ({cause}); waiting for it to find its peers"
+            ));
+        }
+        node.await_table(self.time_left()).await;
+    }
+
+    /// Returns whether to query again after `verdict`, and pauses if so. `secret` is the one that was
+    /// used, if the node is this machine's, so that the next query can follow a change.
+    pub(super) async fn retries(&mut self, verdict: &Verdict, secret: Option<NetworkTag>) -> bool {
+        let may_help = match (verdict, secret) {
+            (Verdict::Failed(error) | Verdict::Truncated(error), Some(secret)) => {
+                self.refused.take_if(|(refused, _)| *refused != secret);
+                let (_, since) = self.refused.get_or_insert((secret, Instant::now()));
+                matches!(error.kind, FailKind::NotMember | FailKind::Refused | FailKind::Lost)
+                    && since.elapsed() < SWITCH_TIME
+            }
+            _ => verdict.is_joining(),
+        };
+        let retries = may_help && !self.time_left().is_zero();
+        if retries {
+            sleep(POLL_INTERVAL).await;
+        }
+        retries
+    }
 }
 
 /// Adds to the error of a dial that got no response what this machine's node knows about its own

@@ -150,12 +150,24 @@ impl Operator {
         asked.await.map_err(|error| self.failed(&error).into())
     }
 
+    /// Queries the node like [`Self::ask`], and adopts the secret that it now uses.
+    pub(super) async fn ask_and_follow(&mut self) -> Result<Secrets, AskError> {
+        let secrets = self.ask_over(&self.client.connect(self.node.clone()).await?).await?;
+        let is_live = secrets.networks.iter().any(|(it, _)| it.tag() == self.network.tag());
+        if let Some(Ok(network)) =
+            secrets.keyring.as_deref().filter(|_| !is_live).map(Network::of_keyring)
+        {
+            self.network = network.formerly(self.network.tags());
+        }
+        Ok(secrets)
+    }
+
     async fn ask_over(&self, session: &Session) -> Result<Secrets, AskError> {
         let (history, roster) = (self.local.secret_history(), self.roster.clone());
         Secrets::ask(&self.client, session, &self.network, &history, roster).await
     }
 
-    fn failed(&self, error: &AskError) -> CliError {
+    pub(super) fn failed(&self, error: &AskError) -> CliError {
         match error.kind {
             FailKind::Unsupported => CliError::usage("this machine's node runs an earlier release")
                 .with_hint("restart it"),

@@ -7,23 +7,27 @@ mod gossip;
 mod handover;
 mod probe;
 mod resume;
-pub(super) mod rpc;
+mod rpc;
 mod verdict;
 
 use std::{io::stdout, num::NonZeroUsize, time::SystemTime};
 
 use anyhow::Result;
-use id_client::{Depth, Past, StopReason, id_proto::SignedAnnouncement, iroh::Endpoint};
+use id_client::{
+    Client, Depth, Past, StartNode, StopReason, Verdict, id_proto::SignedAnnouncement,
+    iroh::Endpoint,
+};
+use tokio::time::Instant;
 
 use self::resume::{Frame, Journal};
-use super::find_network;
+use super::{find_network, node_state::TableWait};
 use crate::{
     cli::PeersArgs,
     context::CommandContext,
     exit::{CliError, Exit},
     interrupt::Interrupt,
     known::MAX_KNOWN,
-    output::{Detail, Printer, TOOL},
+    output::{Detail, Format, Printer, TOOL},
     progress::Progress,
     relays::Relays,
     settings::PeersSettings,
@@ -37,39 +41,18 @@ const MAX_LISTED: NonZeroUsize = NonZeroUsize::new(MAX_KNOWN).expect("not zero")
 
 pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, ctx).await?;
-    // The node knows which peers are up. Dialling would only add the wait for peers behind
-    // firewalls.
-    let is_listing = args.is_plain_table() && !ctx.is_verbose;
-    let mut settings = PeersSettings::new(args)?;
-    if is_listing && matches!(settings.source, Source::Rpc(_)) {
-        (settings.limits.max_depth, settings.limits.max_peers) = (Depth::Hops(0), MAX_LISTED);
-        if settings.is_local {
-            (settings.relay, settings.trusts_seed) = (Relays::NONE, true);
-        }
-    }
+    let mut settings = resolve(&args, ctx)?;
     if settings.progress.prints_notes() {
         fallback(&settings).iter().for_each(|text| stderr::note(text));
     }
-    let interrupt = ctx.interrupts.listen()?;
-    let header = Header::new(TOOL, &settings.network, SystemTime::now());
-    let resumed = resumed(&settings, &header)?;
-    let detail = if ctx.is_verbose { Detail::All } else { Detail::Usual };
-    let mut search = Search {
-        endpoint: endpoint(&settings, ctx).await?,
-        printer: Printer::start(stdout(), settings.format, settings.only.clone(), detail, &header)?
-            .with_max_width(wrap::stdout_width()),
-        progress: Progress::start(settings.progress),
-        settings: &settings,
-        interrupt,
-        resumed,
+    let mut interrupt = ctx.interrupts.listen()?;
+    let mut wait = TableWait::new(settings.limits.timeout, settings.progress.prints_notes());
+    let (mut outcome, printer) = loop {
+        match attempt(&settings, ctx, &mut interrupt, &mut wait).await? {
+            Some(result) => break result,
+            None => settings = resolve(&args, ctx)?,
+        }
     };
-    let mut outcome = match &settings.source {
-        Source::Rpc(seeds) => search.crawl(header, seeds).await?,
-        Source::Gossip(bootstrap) => search.listen(header, bootstrap).await?,
-    };
-    let Search { printer, progress, mut interrupt, .. } = search;
-    // Clear the progress bar before printing data.
-    drop(progress);
     if let Some(handover) = &settings.handover {
         handover::perform(handover, &settings, ctx, &mut outcome, &mut interrupt).await;
     }
@@ -79,6 +62,83 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     warn_of_incomplete_tags(&outcome);
     ctx.learn(&settings.network, &outcome.document);
     Ok(verdict::report_outcome(&outcome, &settings))
+}
+
+/// Resolves the arguments, with the current secret of this machine's node.
+fn resolve(args: &PeersArgs, ctx: &CommandContext) -> Result<PeersSettings> {
+    let mut settings = match PeersSettings::new(args.clone()) {
+        // The node's files disagree if it changes its secret while they are read.
+        Err(error) if Exit::of(&error) == Exit::Usage => PeersSettings::new(args.clone()),
+        settings => settings,
+    }?;
+    // The node knows which peers are up. Dialling would only add the wait for peers behind
+    // firewalls.
+    if args.is_plain_table() && !ctx.is_verbose && matches!(settings.source, Source::Rpc(_)) {
+        (settings.limits.max_depth, settings.limits.max_peers) = (Depth::Hops(0), MAX_LISTED);
+        if settings.is_local {
+            (settings.relay, settings.trusts_seed) = (Relays::NONE, true);
+        }
+    }
+    Ok(settings)
+}
+
+/// Searches once. Returns `None` if nothing was printed, and a repetition may give a complete list.
+async fn attempt(
+    settings: &PeersSettings,
+    ctx: &CommandContext,
+    interrupt: &mut Interrupt,
+    wait: &mut TableWait,
+) -> Result<Option<(Outcome, Printer)>> {
+    let endpoint = endpoint(settings, ctx).await?;
+    let client = Client::new(endpoint.clone()).with_network(settings.network.clone());
+    let secret =
+        (settings.is_local && settings.network.is_private()).then(|| settings.network.tag());
+    let mut first = None;
+    if let Source::Rpc(seeds) = &settings.source {
+        if settings.mdns {
+            ctx.locate(&endpoint, &settings.network, seeds);
+        }
+        let ready = async {
+            let timeout = settings.limits.timeout;
+            let mut node = StartNode::query_briefly(&client, seeds.first()?.clone(), timeout).await;
+            wait.until_filled(&mut node).await;
+            Some(node)
+        };
+        tokio::select! {
+            biased;
+            () = interrupt.asked() => {}
+            node = ready => first = node,
+        }
+    }
+    if let Some(node) = &first
+        && wait.retries(&node.verdict(), secret).await
+    {
+        return Ok(None);
+    }
+    let header = Header::new(TOOL, &settings.network, SystemTime::now());
+    let resumed = resumed(settings, &header)?;
+    let detail = if ctx.is_verbose { Detail::All } else { Detail::Usual };
+    let mut search = Search {
+        printer: Printer::start(stdout(), settings.format, settings.only.clone(), detail, &header)?
+            .with_max_width(wrap::stdout_width()),
+        progress: Progress::start(settings.progress),
+        started: wait.started,
+        endpoint,
+        client,
+        settings,
+        interrupt,
+        resumed,
+    };
+    let outcome = match &settings.source {
+        Source::Rpc(seeds) => search.crawl(header, seeds, first.as_ref()).await?,
+        Source::Gossip(bootstrap) => search.listen(header, bootstrap).await?,
+    };
+    let is_repeatable = first.is_some()
+        && settings.format != Format::Jsonl
+        && settings.resume.is_none()
+        && outcome.stopped_by != Some(StopReason::Interrupted);
+    let repeats = is_repeatable && wait.retries(&outcome.verdict, secret).await;
+    Ok((!repeats).then_some((outcome, search.printer)))
 }
 
 /// Warns of peers whose large tags no responder held, since filters may then miss them.
@@ -102,9 +162,9 @@ async fn endpoint(settings: &PeersSettings, ctx: &CommandContext) -> Result<Endp
 
 /// Opens the `--resume` journal, if requested.
 fn resumed(settings: &PeersSettings, header: &Header) -> Result<Option<(Journal, Past)>> {
-    let (Some(path), Source::Rpc(seeds)) = (&settings.resume, &settings.source) else {
-        return Ok(None);
-    };
+    let Some(path) = &settings.resume else { return Ok(None) };
+    // Gossip supplies other start nodes in each run, so only the named ones must match.
+    let (Source::Rpc(seeds) | Source::Gossip(seeds)) = &settings.source;
     let frame = Frame {
         seeds: seeds.iter().map(|seed| seed.id).collect(),
         max_peers: settings.limits.max_peers.get(),
@@ -138,7 +198,10 @@ fn fallback(settings: &PeersSettings) -> Option<String> {
 struct Search<'a> {
     settings: &'a PeersSettings,
     endpoint: Endpoint,
-    interrupt: Interrupt,
+    client: Client,
+    /// The start of the command, from which its timeout counts.
+    started: Instant,
+    interrupt: &'a mut Interrupt,
     progress: Progress,
     printer: Printer,
     /// The `--resume` journal, and the responses already in it.
@@ -151,18 +214,9 @@ struct Outcome {
     document: Document,
     extras: Extras,
     stopped_by: Option<StopReason>,
-    reached: Reached,
-    /// The standing of the start node, if its list cannot be trusted.
-    doubt: Option<id_node::Standing>,
+    verdict: Verdict,
     /// The announcements to import.
     found: Vec<SignedAnnouncement>,
     /// The error of a failed or partial import.
     not_handed: Option<CliError>,
-}
-
-/// Whether any node responded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reached {
-    SomeNode,
-    NoNode,
 }

@@ -1,37 +1,62 @@
 //! `ping`: a node's reachability, path and latency.
+//!
+//! This machine's node pings the peers that it lists, because it keeps direct paths that a new
+//! endpoint lacks. The command dials other nodes itself.
 
-use std::io::{Write, stdout};
+use std::{
+    cell::Cell,
+    io::{Write, stdout},
+    time::Duration,
+};
 
 use anyhow::Result;
-use id_client::{AskError, Client, FailKind, Pong};
+use id_client::{
+    AskError, Client, FailKind, Route, Session,
+    id_proto::{PeerRef, iroh_base::PublicKey},
+    iroh::EndpointAddr,
+};
 use id_render::GonePeer;
+use tokio::time::{sleep, timeout};
 
 use crate::{
     cli::PingArgs,
     commands::{ask_first, node_state::with_dial_advice},
     context::CommandContext,
     exit::Exit,
-    output::short_id,
+    local_node::LocalNode,
+    relays::Relays,
     settings::AskSettings,
 };
 
+/// Delay after the node's rate limit has refused a ping. Origin: it allows five a second.
+const BUSY_DELAY: Duration = Duration::from_millis(200);
+/// Timeout of the dial of this machine's node. Origin: QUIC retransmits after one second.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The route of a ping, and the time from the dial to the response.
+type Pong = (Route, Duration);
+
 pub(crate) async fn run(args: PingArgs, ctx: &CommandContext) -> Result<Exit> {
     let settings = AskSettings::try_from(&args)?;
+    let local = local_session(&args, &settings, ctx).await;
+    let is_silent = Cell::new(false);
     let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
+    ctx.locate(&endpoint, &settings.network, &settings.nodes);
     let client =
         Client::new(endpoint).with_network(settings.network.clone()).with_timeout(settings.timeout);
-    let is_silent = &std::cell::Cell::new(false);
-    for _ in 0..args.count.get() {
-        // Any of a ticket's nodes may respond, so return the id too.
-        let ping = |node: id_client::iroh::EndpointAddr| {
-            let id = node.id.to_string();
-            let pong = client.ping(node);
-            let is_silence = |it: &AskError| {
-                is_silent.set(matches!(it.kind, FailKind::Timeout | FailKind::NoAddress))
-            };
-            async move { pong.await.inspect_err(is_silence).map(|pong| (id, pong)) }
+    // Any of a ticket's nodes may respond, so return the id too.
+    let ping = async |node: EndpointAddr| {
+        let id = node.id;
+        let pong = match ping_from(local.as_ref(), id, settings.timeout).await {
+            Some(pong) => pong,
+            None => client.ping(node).await.map(|it| (it.route, it.elapsed)),
         };
-        let (node_id, pong) = match ask_first(&settings.nodes, ping)
+        let kind = pong.as_ref().err().map(|it| it.kind);
+        is_silent.set(matches!(kind, Some(FailKind::Timeout | FailKind::NoAddress)));
+        pong.map(|pong| (id, pong))
+    };
+    for _ in 0..args.count.get() {
+        let (node_id, pong) = match ask_first(&settings.nodes, &ping)
             .await
             .map_err(|it| it.downcast())
         {
@@ -46,18 +71,56 @@ pub(crate) async fn run(args: PingArgs, ctx: &CommandContext) -> Result<Exit> {
             }
             Err(error) => return Err(error.map_or_else(|it| it, Into::into)),
         };
-        writeln!(stdout(), "{}", line(&node_id, &pong))?;
+        writeln!(stdout(), "{}", line(&node_id, pong))?;
     }
     Ok(Exit::Ok)
 }
 
-fn line(node_id: &str, pong: &Pong) -> String {
-    let millis = |duration: std::time::Duration| duration.as_secs_f64() * 1e3;
+/// Connects to this machine's node, unless the arguments name an address or relays to test.
+async fn local_session(
+    args: &PingArgs,
+    settings: &AskSettings,
+    ctx: &CommandContext,
+) -> Option<Session> {
+    let has_address = matches!(args.node.as_ref()?, PeerRef::Addr(addr) if !addr.is_empty());
+    if has_address || args.network.relay.is_some() || args.network.no_relay {
+        return None;
+    }
+    let local = LocalNode::find(args.network.data_dir.as_deref()).ok()?;
+    let node = local.in_network(&settings.network).ok()??;
+    let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
+    let client = client.with_network(settings.network.clone()).with_timeout(settings.timeout);
+    timeout(LOCAL_TIMEOUT, client.connect(node)).await.ok()?.ok()
+}
+
+/// Has `node` ping `peer`. Returns `None` if it does not list the peer, or runs an earlier release.
+async fn ping_from(
+    node: Option<&Session>,
+    peer: PublicKey,
+    time: Duration,
+) -> Option<Result<Pong, AskError>> {
+    let node = node?;
+    let request = async {
+        loop {
+            match node.peer_routes(Some(peer)).await {
+                Err(error) if error.kind == FailKind::Busy => sleep(BUSY_DELAY).await,
+                Err(error) if error.kind != FailKind::Timeout => return None,
+                routes => return Some(routes.unwrap_or_default().pop()),
+            }
+        }
+    };
+    let route = timeout(time, request).await.unwrap_or(Some(None))?;
+    let pong = route.map(|it| (it.into(), it.elapsed.unwrap_or(it.rtt)));
+    Some(pong.ok_or_else(|| AskError::new(FailKind::Timeout, "no response to this machine's node")))
+}
+
+fn line(node_id: &PublicKey, (route, elapsed): Pong) -> String {
+    let millis = |duration: Duration| duration.as_secs_f64() * 1e3;
     format!(
         "{} answered in {:.1} ms, {} path, RTT {:.1} ms",
-        short_id(node_id),
-        millis(pong.elapsed),
-        pong.route.path.as_str(),
-        millis(pong.route.rtt),
+        node_id.fmt_short(),
+        millis(elapsed),
+        route.path.as_str(),
+        millis(route.rtt),
     )
 }

@@ -45,7 +45,7 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
         RosterCommand::Revoke(args) => revoke::run(operator, &args).await,
         RosterCommand::Members(args) => match args.change {
             None => {
-                let (presence, secrets) = (Presence::of(operator).await, operator.ask().await?);
+                let (presence, secrets) = Presence::of(operator).await?;
                 let listing = Listing::new(operator.roster()?, &secrets, &presence);
                 let text = if args.json { listing.members_json()? } else { listing.members() };
                 stdout().write_all(text.as_bytes())?;
@@ -60,7 +60,7 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
         },
         RosterCommand::Operators(args) => match args.change {
             None => {
-                let (presence, secrets) = (Presence::of(operator).await, operator.ask().await?);
+                let (presence, secrets) = Presence::of(operator).await?;
                 let listing = Listing::new(operator.roster()?, &secrets, &presence);
                 let text = if args.json { listing.operators_json()? } else { listing.operators() };
                 stdout().write_all(text.as_bytes())?;

@@ -37,6 +37,7 @@ pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> 
     };
     let key = settings.key.clone().or_else(owners_key);
     let endpoint = ctx.endpoint(settings.relay.clone(), key).await?;
+    ctx.locate(&endpoint, &settings.network, &settings.nodes);
     let client =
         Client::new(endpoint).with_network(settings.network.clone()).with_timeout(settings.timeout);
     let answers =

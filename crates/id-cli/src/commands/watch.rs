@@ -18,25 +18,21 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use id_client::{
-    Client, CrawlReport, Crawler, FailKind, PeerStatus, StopReason, id_proto::Network,
-    iroh::Endpoint,
+    Client, CrawlReport, Crawler, FailKind, PeerStatus, StartNode, StopReason, Verdict,
+    id_proto::Network, iroh::Endpoint,
 };
 use tokio::time::{Instant, sleep};
 
 use self::{
     departures::Departures,
     events::{Events, Notice, http_addr},
-    rounds::{Rounds, Tally},
+    rounds::{Reached, Rounds, Tally},
     schedule::MAX_NAMED,
 };
 use super::{
     find_network,
-    node_state::{absence, await_join, doubt, incomplete},
+    node_state::{TableWait, absence, incomplete},
     not_reached,
-    peers::{
-        Reached,
-        rpc::{has_other_source, reached},
-    },
 };
 use crate::{
     changes::News,
@@ -52,7 +48,6 @@ use crate::{
     settings::WatchSettings,
     stderr,
 };
-use id_node::Standing;
 use id_render::{Absence, Document, Extras, Header, model::Summary};
 
 /// Timeout of the query for gone peers. Origin: a guess; the node has just responded.
@@ -67,6 +62,7 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
     let settings = WatchSettings::new(&args)?;
     let interrupt = ctx.interrupts.listen()?;
     let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
+    ctx.locate(&endpoint, &settings.network, &settings.seeds);
     let header = Header::new(TOOL, &settings.network, SystemTime::now());
     let seeds = settings.seeds.iter().map(|seed| seed.id);
     let data_dir = &args.network.data_dir;
@@ -124,14 +120,16 @@ impl Watch<'_> {
             self.reload_secrets();
             self.follow_hubs().await?;
             let Some(report) = self.crawl().await? else { return Ok(Exit::Interrupted) };
-            let reached = reached(&report);
-            if number == 1 && reached == Reached::NoNode {
-                return Err(no_source(&report));
+            let verdict =
+                Verdict::of_crawl(&report, &self.client(), &self.settings.seeds, None).await;
+            if let (1, Verdict::Failed(error)) = (number, &verdict) {
+                let id = report.peers.first().map(|it| it.node_id.to_string());
+                let id = id.ok_or_else(|| CliError::usage("the ticket names no peer"))?;
+                return Err(not_reached(&id, error.kind, &error.message).into());
             }
-            let doubt = self.doubt(&report, reached).await;
-            self.report_round(header, number, &report, (reached, doubt.as_ref())).await?;
+            self.report_round(header, number, &report, &verdict).await?;
             if self.settings.times.is_some_and(|times| times.get() <= number) {
-                return Ok(ended(&report, reached, doubt.as_ref()));
+                return Ok(ended(&report, &verdict));
             }
             if !self.await_round().await? || self.rounds.is_behind() && !self.await_join().await {
                 return Ok(Exit::Interrupted);
@@ -144,9 +142,9 @@ impl Watch<'_> {
     async fn await_join(&mut self) -> bool {
         let (client, settings) = (self.client(), self.settings);
         let joined = async {
-            let deadline = Instant::now().checked_add(settings.limits.timeout / 2)?;
-            let seed = client.connect(settings.seeds.first()?.clone()).await.ok()?;
-            Some(await_join(&seed, deadline, !settings.json).await)
+            let mut seed = StartNode::query(&client, settings.seeds.first()?.clone()).await;
+            TableWait::new(settings.limits.timeout, !settings.json).until_filled(&mut seed).await;
+            Some(())
         };
         tokio::select! {
             _ = joined => true,
@@ -269,9 +267,11 @@ impl Watch<'_> {
         header: &Header,
         number: u64,
         report: &CrawlReport,
-        (reached, doubt): (Reached, Option<&Standing>),
+        verdict: &Verdict,
     ) -> Result<()> {
-        self.warn(report, reached, doubt);
+        let reached =
+            if matches!(verdict, Verdict::Failed(_)) { Reached::NoNode } else { Reached::SomeNode };
+        self.warn(report, reached, verdict);
         let (mut document, mut extras) =
             (Document::of_crawl(header.clone(), report), Extras::of_crawl(report));
         if document.summary.failed > 0 && reached == Reached::SomeNode {
@@ -279,7 +279,7 @@ impl Watch<'_> {
             self.absence = self.gone_peers().await.or(self.absence.take());
             extras.absence = self.absence.clone().map(|it| it.beside(&document));
         }
-        doubt.iter().for_each(|it| extras.distrust(&mut document, it.state.as_str()));
+        extras.apply_verdict(&mut document, verdict);
         let news = self.rounds.end(report, (&document, &extras), reached);
         if news.iter().any(|news| matches!(news, News::Went { .. })) && extras.absence.is_none() {
             self.absence = self.gone_peers().await;
@@ -306,15 +306,8 @@ impl Watch<'_> {
         absence(self.client(), self.settings.seeds.first()?.clone()).await.ok()
     }
 
-    /// Returns the standing of the first seed, if the round's list cannot be trusted.
-    async fn doubt(&self, report: &CrawlReport, reached: Reached) -> Option<Standing> {
-        let seeds = &self.settings.seeds;
-        let is_only_source = reached == Reached::SomeNode && !has_other_source(report, seeds);
-        doubt(self.client(), seeds.first().filter(|_| is_only_source)?.clone()).await
-    }
-
     /// Warns of an incomplete round, unless the previous one had the same warning.
-    fn warn(&mut self, report: &CrawlReport, reached: Reached, doubt: Option<&Standing>) {
+    fn warn(&mut self, report: &CrawlReport, reached: Reached, verdict: &Verdict) {
         let doubts = match report.stopped_by {
             _ if reached == Reached::NoNode && is_secret_refused(report) => Some(
                 "the start nodes refuse the secret: changes can't be detected; if it was changed, \
@@ -334,7 +327,7 @@ impl Watch<'_> {
                     "the round took longer than --timeout {secs}: no peer is removed in it"
                 ))
             }
-            None => doubt.map(incomplete),
+            None => incomplete(verdict),
         };
         if doubts != self.doubts {
             doubts.iter().for_each(|doubt| stderr::warning(doubt));
@@ -361,22 +354,12 @@ fn is_secret_refused(report: &CrawlReport) -> bool {
 }
 
 /// Returns the exit code for the last round of `--times`.
-fn ended(report: &CrawlReport, reached: Reached, doubt: Option<&Standing>) -> Exit {
-    match report.stopped_by {
-        _ if reached == Reached::NoNode => Exit::NoSource,
-        _ if doubt.is_some_and(|it| it.state.is_fault()) => Exit::Unmet,
-        Some(_) => Exit::StoppedEarly,
-        None => Exit::Ok,
-    }
-}
-
-fn no_source(report: &CrawlReport) -> anyhow::Error {
-    let failure = report.peers.iter().find_map(|peer| match &peer.status {
-        PeerStatus::Failed { kind, message } => Some((peer.node_id, *kind, message)),
-        _ => None,
-    });
-    match failure {
-        Some((id, kind, message)) => not_reached(&id.to_string(), kind, message).into(),
-        None => CliError::usage("the ticket names no peer").into(),
+fn ended(report: &CrawlReport, verdict: &Verdict) -> Exit {
+    match verdict {
+        Verdict::Failed(_) => Exit::NoSource,
+        Verdict::Doubtful(standing) if standing.state.is_fault() => Exit::Unmet,
+        _ if report.stopped_by.is_some() || verdict.is_joining() => Exit::StoppedEarly,
+        Verdict::Complete => Exit::Ok,
+        _ => Exit::Unmet,
     }
 }

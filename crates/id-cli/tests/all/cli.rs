@@ -35,14 +35,13 @@ fn assert_error(ended: &Ended, code: i32, says: &str) {
 
 #[test]
 fn bad_arguments_are_usage_errors() {
-    let cases: [(&[&str], &str); 13] = [
+    let cases: [(&[&str], &str); 12] = [
         (&["peers", "--depth", "-2"], "-2"),
         (&["peers", "--max-peers", "0"], "--max-peers"),
         (&["peers", "--timeout", "0"], "--timeout"),
         (&["peers", "--concurrency", "none"], "--concurrency"),
         (&["peers", "--format", "xml"], "xml"),
         (&["peers", "--edges"], "this format has no edges"),
-        (&["peers", "--check", "--gossip"], "cannot be used with"),
         (&["peers", "--rpc", "--gossip"], "cannot be used with"),
         (&["peers", "--relay", "maybe"], "invalid relay \"maybe\""),
         (&["peers", "--bootstrap", "nobody"], "invalid peer \"nobody\""),

@@ -1,11 +1,14 @@
-//! The request for a node's direct paths.
+//! The requests for a node's paths to its peers.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use id_proto::{PathsRequest, PeerPath, PeersPage, RpcRequest, iroh_base::PublicKey};
+use id_proto::{
+    DecodeError, PathsRequest, PeerPath, PeerRoute, PeersPage, RoutesRequest, RpcRequest,
+    iroh_base::PublicKey,
+};
 
 use super::{MAX_ENTRIES, response::Pages, session::Session};
-use crate::error::AskError;
+use crate::{PathKind, Route, error::AskError};
 
 impl Session {
     /// Requests the addresses at which the remote node has reached its peers. They are unverified.
@@ -18,16 +21,45 @@ impl Session {
         let session = self.clone();
         async move {
             let request = RpcRequest::Paths(PathsRequest { proof: Some(session.proof) });
-            let response = session.with_deadline(session.send_request(request)).await?;
-            let (mut pages, mut paths) =
-                (Pages::<_, PeersPage>::new(response, MAX_ENTRIES), BTreeMap::new());
-            while let Some(page) = session.with_deadline(pages.next()).await? {
-                for item in page.items() {
-                    let PeerPath { peer, addr } = PeerPath::decode(item?)?;
-                    paths.insert(peer, addr);
-                }
+            let paths = session.request_items(request, PeerPath::decode).await?;
+            Ok(paths.into_iter().map(|it| (it.peer, it.addr)).collect())
+        }
+    }
+
+    /// Requests the remote node's routes to its peers. With `ping`, the node sends a request to that
+    /// listed peer, and returns only its route, or none if it does not respond.
+    ///
+    /// Fails unless the node runs on this machine, and supports protocol version 12.
+    pub fn peer_routes(
+        &self,
+        ping: Option<PublicKey>,
+    ) -> impl Future<Output = Result<Vec<PeerRoute>, AskError>> + Send + 'static + use<> {
+        let request = RpcRequest::Routes(RoutesRequest::new(Some(self.proof), ping));
+        self.clone().request_items(request, PeerRoute::decode)
+    }
+
+    async fn request_items<T>(
+        self,
+        request: RpcRequest,
+        decode: fn(&[u8]) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, AskError> {
+        let response = self.with_deadline(self.send_request(request)).await?;
+        let (mut pages, mut items) =
+            (Pages::<_, PeersPage>::new(response, MAX_ENTRIES), Vec::new());
+        while let Some(page) = self.with_deadline(pages.next()).await? {
+            for item in page.items() {
+                items.push(decode(item?)?);
             }
-            Ok(paths)
+        }
+        Ok(items)
+    }
+}
+
+impl From<PeerRoute> for Route {
+    fn from(route: PeerRoute) -> Self {
+        Self {
+            path: if route.is_direct { PathKind::Direct } else { PathKind::Relay },
+            rtt: route.rtt,
         }
     }
 }

@@ -32,6 +32,9 @@ pub struct CrawlReport {
 
 impl CrawlReport {
     /// Returns whether the crawl ran to completion, and [got a response](Self::failure).
+    ///
+    /// After a plain [`Crawler`](crate::Crawler), [`Verdict::of_crawl`](crate::Verdict::of_crawl)
+    /// tells whether the start nodes knew their network.
     pub fn is_complete(&self) -> bool {
         self.stopped_by.is_none() && self.failure().is_none()
     }
@@ -40,12 +43,10 @@ impl CrawlReport {
     pub fn failure(&self) -> Option<AskError> {
         let mut first = None;
         for peer in &self.peers {
-            let has_valid =
-                peer.announcement.is_some() || peer.told.is_some_and(|it| it.n_peers > 0);
             let error = match &peer.status {
                 PeerStatus::NotAsked => continue,
                 PeerStatus::Failed { kind, message } => AskError::new(*kind, message),
-                PeerStatus::Answered if has_valid => return None,
+                PeerStatus::Answered if peer.has_valid_entry() => return None,
                 PeerStatus::Answered => AskError::all_rejected(*peer.rejected.keys().next()?),
             };
             first.get_or_insert(error);
@@ -159,6 +160,10 @@ impl Alone {
 }
 
 impl CrawledPeer {
+    pub(crate) fn has_valid_entry(&self) -> bool {
+        self.announcement.is_some() || self.told.is_some_and(|it| it.n_peers > 0)
+    }
+
     /// Returns the kind of path, if a connection was established.
     pub fn path(&self) -> Option<PathKind> {
         self.route.map(|route| route.path)
@@ -216,6 +221,9 @@ pub enum StopReason {
     /// The caller ended the crawl, as on Ctrl-C in `id-cli`. Requests in flight fail with
     /// [`FailKind::Timeout`].
     Interrupted,
+    /// No start node had a complete list; [`Target::list`](crate::Target::list) tells why. Only
+    /// [`Target::crawl`](crate::Target::crawl) checks this.
+    Incomplete,
 }
 
 impl StopReason {
@@ -225,6 +233,7 @@ impl StopReason {
             Self::MaxPeers => "max_peers",
             Self::Timeout => "timeout",
             Self::Interrupted => "interrupted",
+            Self::Incomplete => "incomplete",
         }
     }
 }

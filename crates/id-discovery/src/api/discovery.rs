@@ -1,6 +1,6 @@
 //! The handle that applications use.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use id_proto::{
     Network, PeerEntry, Seed, SignedAnnouncement, Tags, Ticket,
@@ -16,7 +16,10 @@ use tokio::time::Instant;
 
 use super::{builder::Builder, find::find, invitation::Invitation, loss};
 use crate::{
-    core::{AccessList, Peer, RegisterError, standing::Standing},
+    core::{
+        AccessList, Peer, RegisterError, View,
+        standing::{Standing, StandingState},
+    },
     gossip::{Audience, GossipError, GossipTopic},
     net::supervisor::TaskFailure,
     runtime::{
@@ -165,9 +168,25 @@ impl Discovery {
     }
 
     /// Returns the peers that are currently present. Empty while this node is isolated, and after it
-    /// has [failed](Self::failed).
+    /// has [failed](Self::failed). Use [`Self::try_peers`] if a short list would do harm.
     pub fn peers(&self) -> impl Iterator<Item = Peer> + use<> {
+        self.peers_in(self.view())
+    }
+
+    /// Returns the same as [`Self::peers`], if that list is complete.
+    ///
+    /// # Errors
+    ///
+    /// Returns the node's standing while it is joining or isolated, or has lost its membership.
+    pub fn try_peers(&self) -> Result<impl Iterator<Item = Peer> + use<>, Standing> {
         let view = self.view();
+        let (doubt, peers) = (self.0.reader().responder().doubt(&view), self.peers_in(view));
+        let failure =
+            self.supervisor().failure().map(|it| StandingState::Isolated.because(it.to_string()));
+        failure.or(doubt).map_or(Ok(peers), Err)
+    }
+
+    fn peers_in(&self, view: Arc<View>) -> impl Iterator<Item = Peer> + use<> {
         let n_entries = if self.supervisor().failure().is_none() { view.entries.len() } else { 0 };
         let visible = move |i: usize| {
             Some(&view.entries[i]).filter(|it| !it.is_held()).map(|it| view.peer(it))

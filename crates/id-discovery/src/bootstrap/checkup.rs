@@ -18,6 +18,9 @@ use crate::bootstrap;
 use crate::bootstrap::DhtBootstrap;
 #[cfg(feature = "dht")]
 use crate::bootstrap::dht::diagnosis;
+#[cfg(feature = "mdns")]
+#[doc(hidden)]
+pub use crate::bootstrap::mdns::lookup::LanLookup;
 pub use crate::net::interfaces::way_out;
 
 /// The result of a DHT check.
@@ -98,5 +101,5 @@ pub async fn local_network(
     except: Option<PublicKey>,
     time: Duration,
 ) -> LocalNetworkCheck {
-    bootstrap::mdns::listen(network.tag(), except, time).await
+    bootstrap::mdns::listen(network.tag(), except, time, |_| ()).await
 }

@@ -4,6 +4,8 @@
 //! addresses on that interface. [`packet`] has the wire format and the timers, [`sockets`] the I/O.
 
 pub(crate) mod browse;
+#[cfg(feature = "daemon")]
+pub(crate) mod lookup;
 mod packet;
 mod sockets;
 
@@ -116,11 +118,12 @@ pub(crate) fn answer(tag: NetworkTag, me: &PublicKey, addrs: &[SocketAddr]) -> O
 }
 
 #[cfg(feature = "daemon")]
-/// Queries the local networks for `time`, without announcing anything.
+/// Queries the local networks for `time`, without announcing anything. Reports each response.
 pub(crate) async fn listen(
     tag: NetworkTag,
     except: Option<PublicKey>,
     time: Duration,
+    mut on_found: impl FnMut(&EndpointAddr),
 ) -> LocalNetworkCheck {
     let (service, clock) = (service_name(tag), crate::net::clock::Clock::start());
     let mut sockets = Sockets::new();
@@ -145,6 +148,7 @@ pub(crate) async fn listen(
                 if let Some(Received::Answer(peers)) = packet::read(&datagram.bytes, &service) {
                     let others = peers.into_iter().filter(|(id, _)| Some(*id) != except);
                     for peer in others.filter_map(|(id, addrs)| reachable(id, addrs, datagram.from)) {
+                        on_found(&peer);
                         found.insert(peer, clock.now().mono);
                     }
                 }

@@ -290,6 +290,11 @@ impl Routes {
         known.worked.clone().into_iter().chain(open).collect()
     }
 
+    /// Returns the route of the open gossip connection with `peer`.
+    pub(crate) fn of_neighbour(&self, peer: &PublicKey) -> Option<Route> {
+        Route::of(&self.lock().open.get(peer)?.upgrade().filter(|it| it.close_reason().is_none())?)
+    }
+
     /// Returns the route to each peer, preferring an open connection to an earlier dial.
     pub fn all(&self) -> BTreeMap<PublicKey, Route> {
         let known = self.lock();

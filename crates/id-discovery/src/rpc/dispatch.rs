@@ -153,6 +153,9 @@ async fn dispatch(
         (Message::Paths(call), Some(node)) => {
             send_items(&call.tx, node.paths((caller, ip), callers, call.inner.proof)).await
         }
+        (Message::Routes(call), Some(node)) => {
+            send_items(&call.tx, node.report_routes((caller, ip), callers, &call.inner).await).await
+        }
         (Message::Tags(call), Some(node)) => {
             node.tags(caller, callers, &call.inner, &call.tx).await
         }
@@ -183,13 +186,13 @@ pub(super) async fn send_items(
 /// Sends `items` as a part of a response that continues.
 pub(super) async fn send_partial(
     pages: &mpsc::Sender<RpcResponse>,
-    items: Vec<Vec<u8>>,
+    items: impl IntoIterator<Item = Vec<u8>>,
 ) -> Result<(), SendError> {
+    let mut page = send_full_pages(pages, items).await?;
     // Only the last page may be empty.
-    if items.is_empty() {
+    if page.items().next().is_none() {
         return Ok(());
     }
-    let mut page = send_full_pages(pages, items).await?;
     page.more = true;
     send_page(pages, RpcResponse::Peers(page)).await
 }

@@ -1,15 +1,15 @@
 //! Handlers for requests about a node and its peer table.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::{Arc, OnceLock},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
+use id_client::Client;
 use id_proto::{
-    About, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest, IdRange, ListPeersRequest,
-    MembershipProof, Network, PeerPath, PeersPage, ReconcileRequest, RpcResponse, StatesRequest,
-    StatusReport, WhoamiResponse, iroh_base::PublicKey, version::ProtocolVersion,
+    About, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest, MembershipProof, Network,
+    PeersPage, ReconcileRequest, RpcResponse, StatesRequest, StatusReport, WhoamiResponse,
+    iroh_base::PublicKey, version::ProtocolVersion,
 };
 use irpc::channel::{SendError, mpsc};
 use tokio::{runtime::Handle, sync::watch};
@@ -22,24 +22,14 @@ use super::{
 #[cfg(feature = "blobs")]
 use crate::store::blobs::{Blobs, Passes};
 use crate::{
-    core::{
-        Counts, Role, View, counters::Named, membership::stated, roster::Roster, standing::Standing,
-    },
-    net::{
-        Access, Clock, Evidence, GossipCount, Routes, hubs::HubConfig, interfaces::Interfaces,
-        status::Reports,
-    },
+    core::{Counts, Role, View, counters::Named, membership::stated, roster::Roster},
+    net::{Access, Clock, Evidence, GossipCount, Routes, hubs::HubConfig, status::Reports},
     rpc::operator::{self, OperatorQueue, Reloads},
 };
 
 /// A `Reconcile` request for more entries counts as a listing. Origin: a full request for small
 /// ranges has fewer.
 const FEW_ENTRIES: usize = 1024;
-/// How long after its start a node without peers counts as joining. Origin: a lookup in the DHT and
-/// a dial through a relay usually end by then.
-const SEARCH_TIME: Duration = Duration::from_secs(15);
-/// The same if only mDNS can find a peer. Origin: the first query is repeated after a second.
-const LOCAL_SEARCH_TIME: Duration = Duration::from_secs(2);
 
 /// The state of one network that requests are served from.
 #[derive(Debug, Clone)]
@@ -53,6 +43,10 @@ pub struct Responder {
     pub(crate) features: Vec<String>,
     pub clock: Clock,
     pub view: watch::Receiver<Arc<View>>,
+    /// Whether `view` is the union of the tables of all secrets.
+    pub(crate) is_merged: bool,
+    /// Dials peers for local callers. `None` for a fixed table.
+    pub(crate) client: Option<Client>,
     pub channels: Reports,
     #[cfg(feature = "daemon")]
     pub(crate) endpoint: iroh::metrics::EndpointMetrics,
@@ -152,31 +146,6 @@ impl Responder {
         RpcResponse::Status(report.encode())
     }
 
-    /// Returns whether the node has just started, and its table may still lack most of the network.
-    pub fn is_joining(&self, view: &View) -> bool {
-        let [gossip, dht, mdns, dns] = self.channels.in_use().map(|(_, is_used)| is_used);
-        let uptime = self.clock.now().mono;
-        let has_bootstrap = view.bootstrap_peers(uptime).unheard > view.elsewhere().len() as u64;
-        let has_lead =
-            dht || dns || has_bootstrap || !view.isolated || view.awaited().next().is_some();
-        let is_searching = has_lead && uptime < SEARCH_TIME || mdns && uptime < LOCAL_SEARCH_TIME;
-        gossip && is_searching && view.awaits_first_table()
-    }
-
-    /// Returns the node's standing, under all its accepted secrets.
-    pub fn standing(&self) -> Standing {
-        let handle = self.secrets.get();
-        let view = handle.map_or(&self.view, |it| &it.view).borrow().clone();
-        let (is_joining, now) = (self.is_joining(&view), self.clock.now().unix.as_secs());
-        Standing::of(&view, handle.map(SecretsHandle::lock).as_deref(), is_joining, now)
-    }
-
-    /// Returns the node's standing, if its list of peers cannot be trusted to be complete.
-    pub fn doubt(&self) -> Option<Standing> {
-        let is_isolated = self.view.borrow().isolated;
-        self.standing().into_doubt(is_isolated)
-    }
-
     /// Returns how to get a working hub, if the network has hubs and none relays for this node.
     pub fn hub_fault(&self) -> Option<String> {
         self.hubs.fault()
@@ -185,36 +154,6 @@ impl Responder {
     /// Returns the network's roster, if it has one.
     pub fn roster(&self) -> Option<Roster> {
         self.secrets.get()?.lock().roster().cloned()
-    }
-
-    /// Returns the encoded paths to the listed peers. These may not announce their local addresses.
-    pub(super) fn paths(
-        &self,
-        (caller, ip): (PublicKey, Option<IpAddr>),
-        callers: &Callers,
-        proof: Option<MembershipProof>,
-    ) -> Result<Vec<Vec<u8>>, RpcResponse> {
-        if !self.admits(caller, proof) {
-            return Err(not_a_member());
-        }
-        if !callers.charge_reconcile(caller, Instant::now()) {
-            return Err(self.too_many_listings());
-        }
-        // iroh may move a local caller from loopback to any other interface.
-        let is_own = |ip: IpAddr| {
-            [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()].contains(&ip)
-                || Interfaces::now().iter().any(|it| it.addrs.contains(&ip))
-        };
-        if !ip.map(|ip| ip.to_canonical()).is_some_and(is_own) {
-            return Err(RpcResponse::error(
-                ErrorCode::NotOperator,
-                "only local callers may read paths",
-            ));
-        }
-        let view = self.view.borrow().clone();
-        let listed =
-            self.routes.direct().into_iter().filter(|(peer, _)| view.entry(peer).is_some());
-        Ok(listed.map(|(peer, addr)| PeerPath { peer, addr }.encode()).collect())
     }
 
     /// Returns the counters and the table's gauges.
@@ -226,7 +165,8 @@ impl Responder {
             ("table_verified", view.entries.len() as u64 - n_unverified),
             ("table_unverified", n_unverified),
             ("reachable", view.n_reachable() as u64),
-            ("joining", self.is_joining(view).into()),
+            ("joining", self.judge(view, |it| it.doubt()).is_some_and(|it| it.is_joining()).into()),
+            ("under_other_secrets", self.judge(view, |it| it.omitted().count()) as u64),
             ("gone", view.gone().len() as u64),
             ("tags_missing", view.n_missing_tags() as u64),
             ("suspicions", raised),
@@ -268,7 +208,7 @@ impl Responder {
         channels.extend(foreign_bootstrap_peers(view).map(|what| ("network".to_owned(), what)));
         channels.push(("access".to_owned(), format!("{}{reloaded}", self.access.list())));
         channels.extend(self.hubs.channels());
-        channels.extend(self.standing().into_channels());
+        channels.extend(self.judge(view, |it| it.standing()).into_channels());
         channels
     }
 
@@ -326,24 +266,6 @@ impl Responder {
             Some(report) => RpcResponse::Discovered(report.encode()),
             None => shutting_down(),
         }
-    }
-
-    pub(super) async fn list_peers(
-        &self,
-        caller: PublicKey,
-        callers: &Callers,
-        request: ListPeersRequest,
-        pages: mpsc::Sender<RpcResponse>,
-    ) -> Result<(), SendError> {
-        if !self.admits(caller, request.proof) {
-            return pages.send(not_a_member()).await;
-        }
-        if !self.charge_list(caller, callers) {
-            return pages.send(self.too_many_listings()).await;
-        }
-        let view = self.view.borrow().clone();
-        let items = view.encoded_entries(IdRange::ALL, self.clock.now().mono);
-        send_items(&pages, Ok(items.take(request.max_entries as usize))).await
     }
 
     /// A request for many entries is also charged as a listing.

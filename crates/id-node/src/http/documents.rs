@@ -130,7 +130,7 @@ pub(in crate::http) fn listing(node: &ServerState) -> (Document, Extras) {
     let responder = node.responder();
     let (view, now) = (responder.view.borrow().clone(), responder.clock.now().mono);
     let header = Header::new(TOOL, &responder.network, SystemTime::now());
-    let (tree, routes) = (Introductions::of(&view), responder.routes.all());
+    let (tree, routes) = (Introductions::of(&view), responder.peer_routes());
     let peer = |entry: &Arc<Entry>| {
         let route = routes.get(&entry.node_id());
         peer(entry, &tree, now).routed(route.copied())
@@ -147,7 +147,7 @@ pub(in crate::http) fn listing(node: &ServerState) -> (Document, Extras) {
     extras.absence = Some(Absence::of(stated(&view, now), SystemTime::now()));
     extras.own = Some(view.own.node_id.to_string());
     extras.choose_ips(&document, &responder.routes.direct());
-    if let Some(doubt) = responder.doubt() {
+    if let Some(doubt) = responder.doubt(&view) {
         extras.distrust(&mut document, doubt.state.as_str());
     }
     (document, extras)

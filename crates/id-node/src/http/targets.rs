@@ -150,6 +150,11 @@ pub(super) async fn targets(State(node): State<Arc<ServerState>>) -> Response {
         let why = "/targets requires a private network: anyone can join this one\n";
         return (StatusCode::FORBIDDEN, why).into_response();
     }
+    // Prometheus keeps its targets after an error.
+    if node.responder().filled_table().await.is_err() {
+        return (StatusCode::SERVICE_UNAVAILABLE, "the node's table is still filling\n")
+            .into_response();
+    }
     node.targets.refresh(&node).await;
     respond(&node, "application/json", |node| {
         serde_json::to_vec(&all(node)).expect("plain fields encode")

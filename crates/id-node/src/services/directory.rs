@@ -18,7 +18,7 @@ use crate::membership::View;
 
 #[derive(Debug)]
 pub(super) struct Directory {
-    view: Arc<View>,
+    pub(super) view: Arc<View>,
     roster: Option<Roster>,
     mono: Duration,
     unix: u64,

@@ -115,25 +115,26 @@ impl Server {
     ) -> Option<Vec<u8>> {
         let query = self.zone.parse(query)?;
         let found = match query.subject() {
-            Some(_) if self.shared.is_joining() => Found::NotReady,
-            Some(subject) => self.vouched(self.find(subject, client).await),
+            Some(subject) => self.find_vouched(subject, client).await,
             None => Found::Nothing,
         };
         query.respond(&found, udp)
     }
 
     /// Denies no name while the node's list is in doubt, so that resolvers ask their next server.
-    fn vouched(&self, found: Found) -> Found {
+    async fn find_vouched(&self, subject: &Subject, client: SocketAddr) -> Found {
+        let directory = self.shared.directory();
+        let doubt = self.shared.reader.responder().doubt(&directory.view);
+        if doubt.as_ref().is_some_and(|it| it.is_joining()) {
+            return Found::NotReady;
+        }
+        let found = self.find(directory, subject, client).await;
         let is_positive =
             matches!(&found, Found::Hosts(all) if all.iter().any(|it| !it.ips.is_empty()));
-        match is_positive || self.shared.reader.responder().doubt().is_none() {
-            true => found,
-            false => Found::NotReady,
-        }
+        if is_positive || doubt.is_none() { found } else { Found::NotReady }
     }
 
-    async fn find(&self, subject: &Subject, client: SocketAddr) -> Found {
-        let directory = self.shared.directory();
+    async fn find(&self, directory: Directory, subject: &Subject, client: SocketAddr) -> Found {
         let mut members = match select(&directory, subject) {
             Ok(members) => members,
             Err(Refusal::UnknownMember | Refusal::UnknownService) => return Found::Nothing,

@@ -32,7 +32,6 @@ use super::{
     lock,
     stream::{QuicStream, write_message},
 };
-use crate::StandingState;
 
 /// Timeout for the handshake and the request. Origin: the timeout of a request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -162,7 +161,11 @@ impl Handler {
     async fn list(&self, output: &mut Output<'_>) -> Result<()> {
         // An incomplete list is still sent, and followed by the reason.
         let _ = self.await_table().await;
-        let instances: Vec<_> = self.shared.directory().instances().collect();
+        let responder = self.shared.reader.responder();
+        let _ = responder.filled_table().await;
+        let directory = self.shared.directory();
+        let (instances, doubt) =
+            (Vec::from_iter(directory.instances()), responder.doubt(&directory.view));
         let mut errors = self.shared.registry.borrow().errors();
         for (instance, host) in instances {
             let reason = match host {
@@ -176,7 +179,7 @@ impl Handler {
             };
             write_message(output, &Listed::from(instance).with_reason(reason)).await?;
         }
-        if let Some(standing) = self.shared.reader.responder().doubt() {
+        if let Some(standing) = doubt {
             bail!("this machine's node is {standing}");
         }
         Ok(())
@@ -189,8 +192,7 @@ impl Handler {
             sleep(JOIN_POLL).await;
         }
         let standing = self.shared.reader.responder().standing();
-        let is_out = matches!(standing.state, StandingState::Revoked | StandingState::Expired);
-        ensure!(!is_out, "this machine's node is {standing}");
+        ensure!(!standing.state.is_out(), "this machine's node is {standing}");
         Ok(())
     }
 

@@ -1,6 +1,8 @@
-//! The values of the vectors of `Paths`.
+//! The values of the vectors of `Paths` and `Routes`.
 
-use id_proto::{PathsRequest, PeerPath, RpcRequest};
+use std::time::Duration;
+
+use id_proto::{PathsRequest, PeerPath, PeerRoute, RoutesRequest, RpcRequest};
 
 use crate::{Case, key, vectors};
 
@@ -17,7 +19,26 @@ pub(crate) const CASES: &[Case] = &[
         write: || path().encode(),
         check_read: |bytes| assert_eq!(PeerPath::decode(bytes), Ok(path())),
     },
+    Case {
+        vector: &vectors::REQUEST_ROUTES,
+        write: || ping().encode(),
+        check_read: |bytes| assert_eq!(RpcRequest::decode(bytes), Ok(ping())),
+    },
+    Case {
+        vector: &vectors::PEER_ROUTE,
+        write: || route().encode(),
+        check_read: |bytes| assert_eq!(PeerRoute::decode(bytes), Ok(route())),
+    },
 ];
+
+fn ping() -> RpcRequest {
+    RpcRequest::Routes(RoutesRequest::new(None, Some(key(1))))
+}
+
+fn route() -> PeerRoute {
+    let (rtt, elapsed) = (Duration::from_millis(1), Some(Duration::from_millis(3)));
+    PeerRoute { peer: key(1), is_direct: true, rtt, elapsed }
+}
 
 fn path() -> PeerPath {
     PeerPath { peer: key(1), addr: ([192, 168, 1, 2], 4433).into() }
@@ -27,4 +48,11 @@ fn path() -> PeerPath {
 fn longest_path_round_trips() {
     let path = PeerPath { addr: ([u16::MAX; 8], u16::MAX).into(), ..path() };
     assert_eq!(PeerPath::decode(&path.encode()), Ok(path));
+}
+
+#[test]
+fn longest_route_round_trips() {
+    let rtt = Duration::from_micros(u64::MAX);
+    let route = PeerRoute { rtt, elapsed: Some(rtt), ..route() };
+    assert_eq!(PeerRoute::decode(&route.encode()), Ok(route));
 }

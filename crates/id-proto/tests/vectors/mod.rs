@@ -178,6 +178,8 @@ pub(crate) static ALL: &[&Vector] = &[
     &RANGE_SUMMARY,
     &REQUEST_PATHS,
     &PEER_PATH,
+    &REQUEST_ROUTES,
+    &PEER_ROUTE,
 ];
 
 /// The example networks.

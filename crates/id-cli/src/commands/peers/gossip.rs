@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use anyhow::{Context, Result};
 use id_client::{
-    StopReason,
+    AddressPolicy, AskError, FailKind, Hubs, StandingState, StartNode, StopReason, Verdict,
     id_proto::{PeerEntry, SignedAnnouncement, Source, iroh_base::EndpointAddr},
 };
 use id_node::{DhtBootstrap, HostConfig, NodeConfig, Observer, endpoint::Relay};
 use tokio::time::{Instant, interval, sleep_until, timeout};
 
-use super::{Outcome, Reached, Search};
-use id_render::{Absence, Document, Extras, Header, model::Heard};
+use super::{Outcome, Search};
+use id_render::{Document, Extras, Header, model::Heard};
 
 use crate::{commands::node_state::absence, exit::CliError};
 
@@ -22,13 +22,13 @@ const GONE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Search<'_> {
     /// Listens until no new peers appear and `--min-peers` is met, or until a limit or an
-    /// interrupt.
+    /// interrupt. Then crawls from these peers, if an option calls for that.
     pub(super) async fn listen(
         &mut self,
         header: Header,
         bootstrap: &[EndpointAddr],
     ) -> Result<Outcome> {
-        let (settings, started) = (self.settings, Instant::now());
+        let (settings, started) = (self.settings, self.started);
         let config = NodeConfig {
             bootstrap: bootstrap.to_vec(),
             dht: (cfg!(feature = "dht") && self.may_use_dht(bootstrap)).then(DhtBootstrap::default),
@@ -42,33 +42,88 @@ impl Search<'_> {
         let hosts = HostConfig { uses_system_dns: true, ..HostConfig::default() };
         let observer = Observer::join_with_hosts(self.endpoint.clone(), config, hosts);
         let observer = observer.await.context("can't join the network")?;
-        let stopped_by = self.hear(&observer, started + settings.limits.timeout).await;
+        let (stopped_by, first) = self.hear_all(&observer, bootstrap).await;
         let mut entries = observer.entries();
+        if let Some((first, addr)) = first.as_ref().filter(|_| settings.crawls) {
+            // The observer stays, because its endpoint has the addresses from mDNS and the DHT.
+            let mut seeds = self.start_nodes(&entries, bootstrap);
+            seeds.sort_by_key(|it| it.id != addr.id);
+            seeds.truncate(settings.limits.max_peers.get());
+            return self.crawl(header, &seeds, Some(first)).await;
+        }
         entries.truncate(settings.limits.max_peers.get());
+        let verdict = match first.as_ref().map(|(node, _)| node.verdict()) {
+            _ if entries.is_empty() => {
+                Verdict::Failed(AskError::new(FailKind::Timeout, "no announcement"))
+            }
+            Some(verdict @ Verdict::Doubtful(_)) => verdict,
+            _ if stopped_by.is_none() && observer.is_joining() => {
+                Verdict::Doubtful(StandingState::Joining.because("fetching the table"))
+            }
+            // A listener needs no node that serves requests.
+            _ => Verdict::Complete,
+        };
         let heard =
             Heard { entries, stopped_by, duration: started.elapsed(), limits: &settings.limits };
-        let reached = if heard.entries.is_empty() { Reached::NoNode } else { Reached::SomeNode };
-        let document = Document::of_gossip(header, &heard);
+        let mut document = Document::of_gossip(header, &heard);
         let mut extras =
             Extras::of_announcements(heard.entries.iter().map(|entry| &entry.announcement));
-        let absence = match stopped_by {
-            Some(StopReason::Interrupted | StopReason::Timeout) => None,
-            _ => self.gone_peers(&heard.entries).await,
+        // A listener has missed the departures.
+        let gone = async {
+            timeout(GONE_TIMEOUT, absence(self.client.clone(), first?.1)).await.ok()?.ok()
         };
-        extras.absence = Some(absence.unwrap_or_default().beside(&document));
+        extras.absence = Some(gone.await.unwrap_or_default().beside(&document));
         extras.choose_ips(&document, &BTreeMap::new());
+        extras.apply_verdict(&mut document, &verdict);
         let found = heard.entries.into_iter().map(|entry| entry.announcement).collect();
-        Ok(Outcome { document, extras, stopped_by, reached, doubt: None, found, not_handed: None })
+        Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
     }
 
-    /// Queries the node that has sent its table. A listener has missed the departures.
-    async fn gone_peers(&self, entries: &[PeerEntry<SignedAnnouncement>]) -> Option<Absence> {
-        let teller = entries.iter().find_map(|entry| match entry.source {
+    /// Listens, and continues while the listener or the source of its table is joining. Returns the
+    /// reason if it stops early, and that source unless time has run out.
+    async fn hear_all(
+        &mut self,
+        observer: &Observer,
+        bootstrap: &[EndpointAddr],
+    ) -> (Option<StopReason>, Option<(StartNode, EndpointAddr)>) {
+        let timeout = self.settings.limits.timeout;
+        loop {
+            let stopped_by = self.hear(observer, self.started + timeout).await;
+            let has_time = matches!(stopped_by, None | Some(StopReason::MaxPeers));
+            let source = self.start_nodes(&observer.entries(), bootstrap).into_iter().next();
+            let Some(addr) = source.filter(|_| has_time) else { return (stopped_by, None) };
+            let node = StartNode::query_briefly(&self.client, addr.clone(), timeout).await;
+            let is_joining = observer.is_joining() || node.verdict().is_joining();
+            if stopped_by.is_some() || !is_joining || self.started.elapsed() >= timeout / 2 {
+                return (stopped_by, Some((node, addr)));
+            }
+        }
+    }
+
+    /// Returns the peers with the addresses that may be dialled. This machine's node comes first, or
+    /// else the node that has sent its table.
+    fn start_nodes(
+        &self,
+        entries: &[PeerEntry<SignedAnnouncement>],
+        bootstrap: &[EndpointAddr],
+    ) -> Vec<EndpointAddr> {
+        let policy =
+            AddressPolicy::of_crawl(&self.settings.network, &self.endpoint.addr(), bootstrap);
+        let policy = Hubs::of(&self.endpoint).iter().fold(policy, AddressPolicy::through);
+        let addr = |peer: &SignedAnnouncement| {
+            let named = bootstrap.iter().find(|it| it.id == peer.node_id && !it.is_empty());
+            named.cloned().unwrap_or_else(|| policy.select(peer.endpoint_addr()))
+        };
+        let source = entries.iter().find_map(|entry| match entry.source {
             Source::Told(by) => Some(by),
             Source::Own | Source::Gossip => None,
         });
-        let node = teller.unwrap_or(entries.first()?.announcement.node_id);
-        timeout(GONE_TIMEOUT, absence(self.client(), node.into())).await.ok()?.ok()
+        let local = bootstrap.first().filter(|_| self.settings.is_local);
+        let others = entries.iter().map(|it| &it.announcement);
+        let others = others.filter(|it| local.is_none_or(|local| local.id != it.node_id));
+        let mut others: Vec<_> = others.map(addr).collect();
+        others.sort_by_key(|it| Some(it.id) != source);
+        local.cloned().into_iter().chain(others).collect()
     }
 
     fn has_enough(&self, observer: &Observer) -> bool {
@@ -93,6 +148,8 @@ impl Search<'_> {
                 },
                 _ = polls.tick() => match observer.entries().len() {
                     n if n > max_peers => return Some(StopReason::MaxPeers),
+                    // A crawl needs the other half of the time, and finds the rest.
+                    1.. if self.settings.crawls && self.started.elapsed() >= self.settings.limits.timeout / 2 => return None,
                     n => self.progress.on_known(n),
                 },
                 () = sleep_until(deadline) => return Some(StopReason::Timeout),
@@ -122,6 +179,6 @@ fn no_bootstrap() -> CliError {
     )
     .with_hint(
         "name a NODE or --bootstrap PEER,…, omit --no-mdns to search the local network, or allow \
-         third parties with --relay default",
+         third parties with --internet",
     )
 }

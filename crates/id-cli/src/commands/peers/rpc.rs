@@ -1,100 +1,71 @@
 //! The breadth-first crawl over RPC.
 
-use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use anyhow::Result;
+use futures::future::OptionFuture;
 use id_client::{
-    AskError, Client, Crawl, CrawlEvent, CrawlReport, CrawledPeer, Crawler, Endpoints, Limits,
-    PeerStatus, StopReason,
-    id_proto::{
-        SignedAnnouncement,
-        iroh_base::{EndpointAddr, PublicKey},
-    },
+    AskError, Crawl, CrawlEvent, CrawlReport, CrawledPeer, Crawler, Endpoints, Limits, PathKind,
+    PeerStatus, Route, StartNode, StopReason, Verdict,
+    id_proto::{PeerRoute, SignedAnnouncement, iroh_base::EndpointAddr},
 };
-use id_node::{
-    StandingState,
-    endpoint::{EndpointOptions, Hubs},
-};
+use id_node::endpoint::{EndpointOptions, Hubs};
 use id_render::{Absence, Check, Document, Extras, Header};
-use tokio::{
-    task::JoinSet,
-    time::{Instant, timeout},
-};
+use tokio::{task::JoinSet, time::timeout};
 
 use super::{
-    Outcome, Reached, Search,
+    Outcome, Search,
     resume::{Journal, MAX_NAMED},
 };
-use crate::{
-    commands::node_state::{self, Readiness, absence, await_join},
-    context::CLOSE_TIMEOUT,
-    settings::PeersSettings,
-    stderr,
-};
+use crate::{commands::node_state::absence, context::CLOSE_TIMEOUT, output::Format};
 
 /// How long a finished crawl waits for the list of gone peers. Origin: a guess; it was requested at
 /// the start.
 const GONE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout of each query before the crawl, which an absent node delays by as much. Origin: a first
-/// connection through a relay.
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// What the first seed has reported before the crawl.
-#[derive(Default)]
-struct SeedState {
-    readiness: Readiness,
-    paths: BTreeMap<PublicKey, SocketAddr>,
-}
-
-/// Waits for a seed that is joining, for at most half of the timeout.
-async fn prepare(
-    client: Client,
-    seeds: &[EndpointAddr],
-    settings: &PeersSettings,
-) -> Option<SeedState> {
-    let deadline = Instant::now().checked_add(settings.limits.timeout / 2)?;
-    let client = client.with_timeout(PREPARE_TIMEOUT.min(settings.limits.timeout / 4));
-    let seed = client.connect(seeds.first()?.clone()).await.ok()?;
-    let readiness = await_join(&seed, deadline, settings.progress.prints_notes()).await;
-    // Another machine's node could direct the crawl at any local address.
-    let paths = if settings.is_local { seed.peer_paths().await.ok() } else { None };
-    Some(SeedState { readiness, paths: paths.unwrap_or_default() })
-}
 
 impl Search<'_> {
-    /// Crawls from `seeds` until it finishes, reaches a limit or is interrupted.
+    /// Crawls from `seeds` until it finishes, reaches a limit or is interrupted. `first` is the first
+    /// seed, if it was queried.
     pub(super) async fn crawl(
         &mut self,
         header: Header,
         seeds: &[EndpointAddr],
+        first: Option<&StartNode>,
     ) -> Result<Outcome> {
-        let started = Instant::now();
-        let (client, endpoint, settings) = (self.client(), self.endpoint.clone(), self.settings);
+        let (settings, started) = (self.settings, self.started);
+        let session = first.and_then(StartNode::session);
+        // Another machine's node could direct the crawl at any local address.
+        let local = session.filter(|_| settings.is_local);
         let prepared = async {
-            let seed = prepare(client, seeds, settings).await;
-            if let Some(hubs) = Hubs::of(&endpoint).filter(|_| seed.is_some()) {
-                hubs.discover(&endpoint, seeds, &settings.limits).await;
+            if let Some(hubs) = session.and(Hubs::of(&self.endpoint)) {
+                hubs.discover(&self.endpoint, seeds, &settings.limits).await;
             }
-            seed
+            let local = local?;
+            // Other formats describe the crawl's own connections.
+            let routes = (settings.format == Format::Table).then(|| local.peer_routes(None));
+            let (paths, routes) = tokio::join!(local.peer_paths(), OptionFuture::from(routes));
+            Some((paths.unwrap_or_default(), routes.and_then(Result::ok)))
         };
-        let (seed, is_interrupted) = tokio::select! {
-            seed = prepared => (seed.unwrap_or_default(), false),
-            () = self.interrupt.asked() => (SeedState::default(), true),
+        let ((paths, routes), is_interrupted) = tokio::select! {
+            biased;
+            () = self.interrupt.asked() => (Default::default(), true),
+            known = prepared => (known.unwrap_or_default(), false),
         };
-        let Readiness { is_joining, mut doubt } = seed.readiness;
-        let (limits, waited) = (&self.settings.limits, started.elapsed());
+        let (limits, waited) = (&settings.limits, started.elapsed());
         let endpoints = self.endpoints();
         let mut crawler = Crawler::in_turns(endpoints.clone())
             .seeds(seeds.iter().cloned())
             .limits(Limits { timeout: limits.timeout.saturating_sub(waited), ..limits.clone() })
-            .paths(seed.paths.clone())
+            .paths(paths.clone())
             .max_concurrency(self.settings.max_concurrency)
             .network(self.settings.network.clone());
         if let ([seed], true) = (seeds, self.settings.trusts_seed) {
             crawler = crawler.trust(seed.id);
         }
         // A resumed crawl would never ask again for the short table.
-        let is_short = is_joining || doubt.is_some() && seeds.len() == 1;
+        let is_short = first
+            .map(StartNode::verdict)
+            .is_some_and(|it| it.is_joining() || it.standing().is_some() && seeds.len() == 1);
         let (mut journal, past) = self.resumed.take().filter(|_| !is_short).unzip();
         if let Some(past) = past {
             crawler = crawler.past(past).keep_answers(MAX_NAMED);
@@ -106,19 +77,13 @@ impl Search<'_> {
         }
         let mut report = crawl.finish().await;
         (report.limits.timeout, report.duration) = (limits.timeout, report.duration + waited);
-        if is_joining {
-            stderr::warning("the node is still joining its network");
-            report.stopped_by.get_or_insert(StopReason::Timeout);
-        }
         // The node may since have detected the failure of a peer that didn't respond.
         if report.peers.iter().any(is_missed) {
             asked = self.query_gone_peers(seeds);
-            if let (None, Some(seed)) = (&doubt, seeds.first()) {
-                let now = timeout(GONE_TIMEOUT, node_state::doubt(self.client(), seed.clone()));
-                doubt = now.await.ok().flatten().filter(|it| it.state.is_fault());
-            }
         }
-        let doubt = doubt.filter(|_| !has_other_source(&report, seeds));
+        let time_left = limits.timeout.saturating_sub(started.elapsed());
+        let client = self.client.clone().with_timeout(time_left.min(limits.connect_timeout));
+        let verdict = Verdict::of_crawl(&report, &client, seeds, first).await;
         let absence = timeout(GONE_TIMEOUT, asked.join_next()).await;
         let absence = absence.ok().flatten().and_then(|asked| asked.ok()?.ok());
         // Peers that miss the close time out by themselves.
@@ -127,31 +92,29 @@ impl Search<'_> {
         let mut extras = Extras::of_crawl(&report);
         extras.absence = absence.map(|absence| absence.beside(&document));
         extras.own = seeds.first().filter(|_| settings.is_local).map(|it| it.id.to_string());
-        extras.choose_ips(&document, &seed.paths);
+        extras.choose_ips(&document, &paths);
+        routes.inspect(|routes| show_routes(&mut document, routes));
         journal.map(|journal| journal.finish(&document)).transpose()?;
         if settings.probe && report.stopped_by != Some(StopReason::Interrupted) {
             let time = limits.timeout.saturating_sub(started.elapsed());
-            let stopped_by = self.probe(&document, &mut extras, (seeds, &seed.paths), time).await;
+            let stopped_by = self.probe(&document, &mut extras, (seeds, &paths), time).await;
             if let (None, Some(reason)) = (report.stopped_by, stopped_by) {
                 report.stopped_by = Some(reason);
                 (document.crawl.complete, document.crawl.stopped_by) =
                     (false, Some(reason.as_str()));
             }
         }
-        let standing = doubt.as_ref().map(|it| it.state);
-        if let Some(standing) = standing.or(is_joining.then_some(StandingState::Joining)) {
-            extras.distrust(&mut document, standing.as_str());
-        }
+        extras.apply_verdict(&mut document, &verdict);
         if self.settings.check {
             document.check = Check::of(&report);
         }
         if !self.settings.shows_edges {
             document.graph = None;
         }
-        let (stopped_by, reached) = (report.stopped_by, reached(&report));
+        let stopped_by = report.stopped_by;
         let found = self.settings.handover.as_ref().map(|_| announcements(report));
         let found = found.unwrap_or_default();
-        Ok(Outcome { document, extras, stopped_by, reached, doubt, found, not_handed: None })
+        Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
     }
 
     /// Runs the crawl until it ends or is interrupted.
@@ -169,16 +132,12 @@ impl Search<'_> {
         }
     }
 
-    pub(super) fn client(&self) -> Client {
-        Client::new(self.endpoint.clone()).with_network(self.settings.network.clone())
-    }
-
     /// Queries the first seed for gone peers, in the background.
     fn query_gone_peers(&self, seeds: &[EndpointAddr]) -> JoinSet<Result<Absence, AskError>> {
         let mut asked = JoinSet::new();
         if let Some(seed) = seeds.first() {
             asked.spawn(absence(
-                self.client().with_timeout(self.settings.limits.timeout),
+                self.client.clone().with_timeout(self.settings.limits.timeout),
                 seed.clone(),
             ));
         }
@@ -214,11 +173,17 @@ impl Search<'_> {
     }
 }
 
-/// Returns whether a start node other than the first has responded, whose list then stands in.
-pub(in crate::commands) fn has_other_source(report: &CrawlReport, seeds: &[EndpointAddr]) -> bool {
-    let is_other = |id| seeds.iter().any(|it| it.id == id) && seeds[0].id != id;
-    let has_answered = |peer: &&CrawledPeer| matches!(peer.status, PeerStatus::Answered);
-    report.peers.iter().filter(has_answered).any(|peer| is_other(peer.node_id))
+/// Replaces the crawl's routes by those of this machine's node. The crawl's connections end before
+/// hole punching, so a relayed one says nothing about the node's path.
+fn show_routes(document: &mut Document, routes: &[PeerRoute]) {
+    let routes: BTreeMap<_, _> =
+        routes.iter().map(|it| (it.peer.to_string(), Route::from(*it))).collect();
+    for peer in &mut document.peers {
+        let route = routes.get(&peer.node_id).copied();
+        if route.is_some() || peer.path == Some(PathKind::Relay.as_str()) {
+            *peer = peer.clone().routed(route);
+        }
+    }
 }
 
 fn is_missed(peer: &CrawledPeer) -> bool {
@@ -235,14 +200,4 @@ fn announcements(report: CrawlReport) -> Vec<SignedAnnouncement> {
         PeerStatus::Failed { .. } => 2,
     });
     peers.into_iter().filter_map(|peer| peer.announcement).collect()
-}
-
-/// Returns whether the crawl found anything but failed seeds.
-pub(in crate::commands) fn reached(report: &CrawlReport) -> Reached {
-    let is_failed_seed =
-        |status: &PeerStatus, depth| depth == 0 && matches!(status, PeerStatus::Failed { .. });
-    match report.peers.iter().all(|peer| is_failed_seed(&peer.status, peer.depth)) {
-        true => Reached::NoNode,
-        false => Reached::SomeNode,
-    }
 }

@@ -1,8 +1,12 @@
 //! The exit code of a search, and its messages on stderr.
 
-use id_client::{StopReason, id_proto::TagFilter};
+use id_client::{
+    FailKind, StopReason, Verdict,
+    id_proto::{TagFilter, iroh_base::PublicKey},
+};
+use id_node::settings::{LanOnly, running};
 
-use super::{Outcome, Reached};
+use super::Outcome;
 use crate::{
     commands::{hint, node_state::incomplete},
     exit::Exit,
@@ -35,19 +39,47 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
         stop.hint.iter().for_each(|hint| stderr::hint(hint));
     }
     // If no node responded, the timeout needs no separate warning.
-    let stopped = outcome.stopped_by.filter(|_| exit != Exit::NoSource);
+    let stopped = stopped_by(outcome).filter(|_| exit != Exit::NoSource);
     let stopped = stopped.map(|reason| early_end(reason, &document.crawl.limits));
-    let warnings = stopped.into_iter().chain(rejections(&document.summary)).chain(barren(document));
+    let joining =
+        outcome.verdict.is_joining().then(|| "the node is still joining its network".to_owned());
+    let warnings = joining
+        .into_iter()
+        .chain(stopped)
+        .chain(rejections(&document.summary))
+        .chain(barren(document));
     let warnings = warnings.chain(left_out(document)).chain(namesakes(outcome, wanted));
     warnings.for_each(|warning| stderr::warning(&warning));
     match exit {
-        Exit::NoSource => report_no_source(document),
+        Exit::NoSource => report_no_source(outcome),
         Exit::Unmet => {
             unmet(outcome, wanted).iter().for_each(|unmet| stderr::failure(unmet));
         }
         _ => {}
     }
+    reach_advice(outcome, settings).iter().for_each(|advice| stderr::hint(advice));
     exit
+}
+
+/// Returns the reason why the search ended early. The wait for a joining node ends by the timeout.
+fn stopped_by(outcome: &Outcome) -> Option<StopReason> {
+    outcome.stopped_by.or(outcome.verdict.is_joining().then_some(StopReason::Timeout))
+}
+
+/// Returns how to find peers beyond the local network, if that may be why some are missing.
+fn reach_advice(outcome: &Outcome, settings: &PeersSettings) -> Option<String> {
+    let peers = &outcome.document.peers;
+    if let Some(dir) = &settings.local_dir {
+        let limit = LanOnly::of(&running(dir)?, &settings.network)?;
+        let is_listed = |id: &PublicKey| peers.iter().any(|it| it.node_id == id.to_string());
+        return limit.applies(peers.len() > 1, is_listed).then(|| limit.to_string());
+    }
+    let is_unlocated =
+        matches!(&outcome.verdict, Verdict::Failed(it) if it.kind == FailKind::NoAddress);
+    ((peers.is_empty() || is_unlocated) && settings.relay.hubs.is_some()).then(|| {
+        "if the nodes are beyond the local network, and run with --internet, add that flag"
+            .to_owned()
+    })
 }
 
 /// The caller's conditions.
@@ -63,9 +95,9 @@ struct Wanted<'a> {
 /// Returns the exit code. An interrupt takes precedence over failures, and failures over unmet
 /// conditions.
 fn decide(outcome: &Outcome, wanted: Wanted<'_>) -> Exit {
-    match outcome.stopped_by {
+    match stopped_by(outcome) {
         Some(StopReason::Interrupted) => Exit::Interrupted,
-        _ if outcome.reached == Reached::NoNode => Exit::NoSource,
+        _ if matches!(outcome.verdict, Verdict::Failed(_)) => Exit::NoSource,
         _ if outcome.not_handed.is_some() => Exit::Failure,
         _ if !unmet(outcome, wanted).is_empty() => Exit::Unmet,
         Some(_) => Exit::StoppedEarly,
@@ -91,7 +123,10 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) ->
         Check::Unknown => Some("views can't be compared: too many peers or edges".to_owned()),
         Check::Known(_) | Check::NotWanted => None,
     };
-    outcome.doubt.iter().map(incomplete).chain(too_few).chain(missing).chain(disagreed).collect()
+    let is_fault = outcome.verdict.standing().is_some_and(|it| it.state.is_fault());
+    let partial =
+        incomplete(&outcome.verdict).filter(|_| is_fault || stopped_by(outcome).is_none());
+    partial.into_iter().chain(too_few).chain(missing).chain(disagreed).collect()
 }
 
 /// Describes each expected name that is up, but under another id than before.
@@ -229,7 +264,20 @@ fn barren(document: &Document) -> Vec<String> {
     barren.iter().take(MAX_NAMED).map(said).chain(rest).collect()
 }
 
-fn report_no_source(document: &Document) {
+fn report_no_source(Outcome { document, verdict, .. }: &Outcome) {
+    let answered = document.peers.iter().find(|peer| peer.status == Status::Answered);
+    if let (Some(peer), Verdict::Failed(error)) = (answered, verdict) {
+        stderr::failure(&format!(
+            "{}: {} ({})",
+            short_id(&peer.node_id),
+            error.kind,
+            error.message
+        ));
+        if error.kind == FailKind::NotMember {
+            stderr::hint("give the --topic with which that node was started");
+        }
+        return;
+    }
     match document.peers.iter().find(|peer| peer.status == Status::Failed) {
         Some(peer) => {
             let (error, why) = (peer.error.unwrap_or("?"), peer.error_message.as_deref());
@@ -252,16 +300,24 @@ mod tests {
     use super::*;
     use crate::{exit::CliError, output::samples};
 
+    #[derive(Debug, Clone, Copy)]
+    enum Reached {
+        SomeNode,
+        NoNode,
+    }
+
     fn outcome(stopped_by: Option<StopReason>, reached: Reached) -> Outcome {
         let document = samples::complete();
         Outcome {
             document,
             extras: id_render::Extras::default(),
             stopped_by,
-            reached,
+            verdict: match reached {
+                Reached::SomeNode => Verdict::Complete,
+                Reached::NoNode => Verdict::Failed(id_client::AskError::new(FailKind::Timeout, "")),
+            },
             found: Vec::new(),
             not_handed: None,
-            doubt: None,
         }
     }
 
@@ -285,6 +341,20 @@ mod tests {
             let outcome = outcome(stopped_by, reached);
             let wanted = Wanted { min_peers, ..Wanted::default() };
             assert_eq!(decide(&outcome, wanted), exit, "{stopped_by:?} {reached:?} {min_peers}");
+        }
+    }
+
+    #[test]
+    fn incomplete_list_is_no_success() {
+        use id_client::{AskError, StandingState};
+        let cases = [
+            (Verdict::Doubtful(StandingState::Joining.because("")), Exit::StoppedEarly),
+            (Verdict::Doubtful(StandingState::Isolated.because("")), Exit::Unmet),
+            (Verdict::Truncated(AskError::new(FailKind::Lost, "")), Exit::Unmet),
+        ];
+        for (verdict, exit) in cases {
+            let outcome = Outcome { verdict, ..outcome(None, Reached::SomeNode) };
+            assert_eq!(decide(&outcome, Wanted::default()), exit);
         }
     }
 

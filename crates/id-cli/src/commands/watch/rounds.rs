@@ -13,10 +13,14 @@ use super::{
     schedule::{Failures, Schedule},
     view::{Extent, View},
 };
-use crate::{
-    changes::{News, ServiceHealth},
-    commands::peers::Reached,
-};
+use crate::changes::{News, ServiceHealth};
+
+/// Whether any start node has responded in a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reached {
+    SomeNode,
+    NoNode,
+}
 
 /// The state kept between rounds. Times are relative to the start.
 #[derive(Debug)]

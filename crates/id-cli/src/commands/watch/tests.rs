@@ -18,7 +18,7 @@ use super::{
     schedule::{MAX_NAMED, RETRY_AFTER},
     view::{Extent, View},
 };
-use crate::{changes::News, commands::peers::rpc::reached, output::TOOL};
+use crate::{changes::News, commands::watch::rounds::Reached, output::TOOL};
 
 const EVERY: Duration = Duration::from_secs(30);
 
@@ -65,8 +65,11 @@ impl Watcher {
         let report = crawl.finish().await;
         let header = Header::new(TOOL, &Network::public(), SystemTime::UNIX_EPOCH);
         let document = Document::of_crawl(header, &report);
-        let last =
-            self.rounds.end(&report, (&document, &Extras::of_crawl(&report)), reached(&report));
+        let last = self.rounds.end(
+            &report,
+            (&document, &Extras::of_crawl(&report)),
+            report.failure().map_or(Reached::SomeNode, |_| Reached::NoNode),
+        );
         news.extend(last.iter().map(|news| short(network, news)));
         let began = std::mem::replace(&mut self.now, self.rounds.next());
         assert!(self.now >= began + RETRY_AFTER.min(self.every), "the next round is too early");

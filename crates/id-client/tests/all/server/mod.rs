@@ -282,12 +282,14 @@ impl Shared {
 
 /// Serves one connection after the other: a test has one client.
 async fn accept(endpoint: Endpoint, shared: Arc<Shared>, role: Role) {
+    let (role, mut connections) = (Arc::new(role), JoinSet::new());
     while let Some(incoming) = endpoint.accept().await {
-        if matches!(role, Role::Refusing) {
+        if matches!(*role, Role::Refusing) {
             incoming.refuse();
         } else if let Ok(connection) = incoming.await {
             shared.n_connections.fetch_add(1, Ordering::Relaxed);
-            shared.serve(&connection, &role).await;
+            let (shared, role) = (shared.clone(), role.clone());
+            connections.spawn(async move { shared.serve(&connection, &role).await });
         }
     }
 }

@@ -29,10 +29,8 @@ use crate::{
         reconcile::{Item, Reconciler, Request},
     },
     net::{Access, Context, address_book::socket_of},
+    rpc::MAX_SYNC_ENTRIES,
 };
-
-/// Maximum number of entries per sync. Origin: the default table size.
-const MAX_SYNC_ENTRIES: u32 = 65_536;
 
 /// Timeout for the dial and for each page of a request for tags. Origin: the source's wait and a
 /// few round trips; other sources come next.

@@ -148,6 +148,7 @@ impl Instance {
         let has_blobs = options.blobs.is_some();
         #[cfg(not(feature = "blobs"))]
         let has_blobs = false;
+        let client = Client::new(endpoint.clone()).with_network(config.network.clone());
         let responder = Arc::new(Responder {
             me: endpoint.id(),
             network: context.network.clone(),
@@ -156,6 +157,8 @@ impl Instance {
             features: features(&config, &options.hosts, has_blobs),
             clock,
             view: context.view.clone(),
+            is_merged: false,
+            client: Some(client.clone()),
             channels: channels.reports(config.gossip.then(|| context.gossip.clone())),
             #[cfg(feature = "daemon")]
             endpoint: endpoint.metrics().clone(),
@@ -180,7 +183,7 @@ impl Instance {
             core: Core::new(membership, rand::random(), clock.now().mono),
             networks: host.networks.clone(),
             facts,
-            client: Client::new(endpoint.clone()).with_network(config.network),
+            client,
             topic,
             own_addrs: BTreeSet::new(),
             relays: Vec::new(),

@@ -70,7 +70,7 @@ impl Reader {
         match &self.0 {
             ReadFrom::Node { networks, view } => {
                 let current = networks.borrow()[0].responder.clone();
-                Arc::new(Responder { view: view.clone(), ..(*current).clone() })
+                Arc::new(Responder { view: view.clone(), is_merged: true, ..(*current).clone() })
             }
             #[cfg(feature = "test-util")]
             ReadFrom::Table(responder) => responder.clone(),

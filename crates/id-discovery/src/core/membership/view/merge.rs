@@ -8,6 +8,11 @@ use super::{Knowledge, presence::PresenceSnapshot};
 use crate::core::membership::{Entry, Stats, TagState, View};
 
 impl View {
+    /// Returns whether this network's secret was removed.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.knowledge.is_superseded
+    }
+
     /// Returns whether a peer that has gone from this network may just have moved to the `new` one,
     /// where its announcement has yet to arrive.
     pub(crate) fn is_in_transit(&self, peer: &PublicKey, new: &Self) -> bool {

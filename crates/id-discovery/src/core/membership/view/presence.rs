@@ -52,12 +52,14 @@ pub(crate) struct GonePeer {
     seen: Moment,
     /// The peer's leave, for nodes that have missed it.
     leave: Option<SignedLeave>,
+    /// Whether it is a peer of an earlier run that has merely not appeared in this one.
+    is_presumed: bool,
 }
 
 impl GonePeer {
     fn new(entry: Arc<Entry>, state: PeerState, since: Moment) -> Self {
         let seen = if state.is_missing() { last_sign_of_life(&entry, since) } else { since };
-        Self { entry, state, since, seen, leave: None }
+        Self { entry, state, since, seen, leave: None, is_presumed: false }
     }
 
     fn from_known((announcement, state, age): KnownPeer, now: Duration) -> Self {
@@ -370,7 +372,7 @@ impl Presence {
             if state == PeerState::Lost {
                 self.missed_leaves.want(peer.entry.node_id());
             }
-            self.remember(GonePeer { state, ..peer }, now);
+            self.remember(GonePeer { state, is_presumed: true, ..peer }, now);
         }
     }
 

@@ -117,6 +117,16 @@ impl View {
             && self.gone_unsorted().any(|it| it.state == PeerState::OutOfReach)
     }
 
+    /// Returns whether the node has a responsive neighbour, but has never received a whole table.
+    pub(crate) fn is_fetching_first_table(&self) -> bool {
+        !self.isolated && !self.neighbours.is_empty() && !self.knowledge.presence.has_ever_synced
+    }
+
+    /// Returns whether a peer of an earlier run counts as lost only because the first table lacked it.
+    pub(crate) fn has_presumed_loss(&self) -> bool {
+        self.gone_unsorted().any(|it| it.is_presumed && it.state == PeerState::Lost)
+    }
+
     /// Returns the peers of an earlier run that have neither appeared nor been found missing.
     #[doc(hidden)]
     pub fn awaited(&self) -> impl Iterator<Item = &SignedAnnouncement> {

@@ -1,0 +1,242 @@
+//! Decides whether a list of peers is complete.
+//!
+//! A node's standing is read before and after its table, since it may change in between.
+
+use std::{fmt, pin::pin, time::Duration};
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use id_proto::{SignedAnnouncement, StatusReport, iroh_base::EndpointAddr};
+
+use crate::{
+    AskError, Client, CrawlReport, CrawledPeer, FailKind, MAX_ENTRIES, PeerStatus, Session,
+    Standing, StandingState, StopReason,
+    clock::{self, Instant, sleep},
+};
+
+/// Origin: a join takes a few round trips, and a node serves many more requests.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeout of each request before a crawl. Origin: a first connection through a relay.
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of a crawl's start nodes whose standing is requested. Origin: a guess; one with a
+/// complete list suffices.
+const MAX_JUDGED: usize = 8;
+
+/// The verdict on a list of peers.
+///
+/// It rests on the node's own report. A node that still has neighbours cannot tell a partition from
+/// a crash of the other side, and lists its own side as complete.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Verdict {
+    /// The list has every peer that is up and reachable from the node.
+    Complete,
+    /// The node is joining or isolated, or has lost its membership.
+    Doubtful(Standing),
+    /// The node has sent a part of its table, but not the rest, or not its standing.
+    Truncated(AskError),
+    /// No node has sent a valid entry.
+    Failed(AskError),
+}
+
+impl Verdict {
+    /// Returns whether the list is complete.
+    pub fn is_complete(&self) -> bool {
+        *self == Self::Complete
+    }
+
+    /// Returns the node's standing, if that is why the list is incomplete.
+    pub fn standing(&self) -> Option<&Standing> {
+        match self {
+            Self::Doubtful(standing) => Some(standing),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the node's table is still filling, so that waiting helps.
+    pub fn is_joining(&self) -> bool {
+        self.standing().is_some_and(Standing::is_joining)
+    }
+
+    /// Judges the lists of a crawl's `seeds`, one of which must be complete. `first` is the first
+    /// seed, if it was queried before the crawl. [`CrawlReport::stopped_by`] is a separate matter.
+    pub async fn of_crawl(
+        report: &CrawlReport,
+        client: &Client,
+        seeds: &[EndpointAddr],
+        first: Option<&StartNode>,
+    ) -> Self {
+        let crawled = seeds.iter().enumerate().filter_map(|(rank, seed)| {
+            let at = report.peers.binary_search_by_key(&seed.id, |it| it.node_id).ok()?;
+            let peer = &report.peers[at];
+            let is_empty = peer.status == PeerStatus::Answered && peer.rejected.is_empty();
+            (peer.told.is_some() && peer.has_valid_entry() || is_empty)
+                .then_some((rank, seed, peer))
+        });
+        let judged = crawled.take(MAX_JUDGED).map(|(rank, seed, peer)| async move {
+            (rank, Self::of_seed(report, (seed, peer), client, first.filter(|_| rank == 0)).await)
+        });
+        let (mut judged, mut others) = (judged.collect::<FuturesUnordered<_>>(), Vec::new());
+        while let Some((rank, verdict)) = judged.next().await {
+            if verdict.is_complete() {
+                return verdict;
+            }
+            others.push((rank, verdict));
+        }
+        let verdict = others.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, it)| it);
+        let unasked = || AskError::new(FailKind::Timeout, "no start node was queried");
+        verdict.unwrap_or_else(|| Self::Failed(report.failure().unwrap_or_else(unasked)))
+    }
+
+    async fn of_seed(
+        report: &CrawlReport,
+        (seed, peer): (&EndpointAddr, &CrawledPeer),
+        client: &Client,
+        before: Option<&StartNode>,
+    ) -> Self {
+        let known = before.map(StartNode::verdict);
+        if let PeerStatus::Failed { kind, message } = &peer.status {
+            let doubt = known.filter(|it| it.standing().is_some());
+            return doubt.unwrap_or_else(|| Self::of_partial(AskError::new(*kind, message)));
+        }
+        let is_out_of_time =
+            matches!(report.stopped_by, Some(StopReason::Timeout | StopReason::Interrupted));
+        // A cached response was judged when it was saved, and its node need not run any more.
+        let is_cached = peer.dialled.is_empty();
+        let verdict = match before {
+            Some(node) if is_out_of_time => node.verdict(),
+            Some(node) if node.session().is_some() || is_cached => node.confirm().await,
+            _ if is_out_of_time => {
+                Self::Failed(AskError::new(FailKind::Timeout, "the crawl was stopped"))
+            }
+            _ => StartNode::query(client, seed.clone()).await.verdict(),
+        };
+        match verdict {
+            Self::Failed(_) if is_cached => Self::Complete,
+            Self::Failed(error) => Self::Truncated(error),
+            verdict => verdict,
+        }
+    }
+
+    /// Judges a listing that has failed after its first entries. A rate limit refuses it at the start.
+    fn of_partial(error: AskError) -> Self {
+        match error.kind {
+            FailKind::Busy => Self::Doubtful(StandingState::Joining.because(error.message)),
+            _ => Self::Truncated(error),
+        }
+    }
+
+    fn of_status(status: StatusReport, has_other_secrets: bool) -> Self {
+        let is_set = |name: &str| status.counters.iter().any(|it| it.0 == name && it.1 > 0);
+        let pending = match (is_set("joining"), is_set("under_other_secrets") && !has_other_secrets)
+        {
+            (true, _) => Some("searching for peers"),
+            (_, true) => Some("some of its peers use another secret"),
+            _ => None,
+        };
+        match (Standing::doubt_in(status), pending) {
+            (Some(it), Some(_)) if it.is_joining() || it.state.is_out() => Self::Doubtful(it),
+            (_, Some(cause)) => Self::Doubtful(StandingState::Joining.because(cause)),
+            (doubt, None) => doubt.map_or(Self::Complete, Self::Doubtful),
+        }
+    }
+}
+
+/// Formats a sentence, which may quote the node: sanitize it before printing.
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Complete => f.write_str("the list is complete"),
+            Self::Doubtful(it) => write!(f, "the list is incomplete, because the node is {it}"),
+            Self::Truncated(it) => {
+                write!(f, "the list is incomplete, because a request failed: {it}")
+            }
+            Self::Failed(it) => write!(f, "no node has sent a list: {it}"),
+        }
+    }
+}
+
+/// A node whose table is about to be listed, and the last verdict on that table.
+#[derive(Debug, Clone)]
+pub struct StartNode {
+    client: Client,
+    session: Option<Session>,
+    verdict: Verdict,
+}
+
+impl StartNode {
+    /// Connects to `node`, and requests its standing. The verdict has any error.
+    pub async fn query(client: &Client, node: EndpointAddr) -> Self {
+        let (verdict, session) = match client.connect(node).await {
+            Ok(session) => (request_verdict(client, &session).await, Some(session)),
+            Err(error) => (Verdict::Failed(error), None),
+        };
+        Self { client: client.clone(), session, verdict }
+    }
+
+    /// Like [`Self::query`], but an absent node costs little of the `timeout` of a crawl.
+    pub async fn query_briefly(client: &Client, node: EndpointAddr, timeout: Duration) -> Self {
+        Self::query(&client.clone().with_timeout(BRIEF_TIMEOUT.min(timeout / 4)), node).await
+    }
+
+    /// Waits for at most `time` while the node's table is filling. Cancel safe.
+    pub async fn await_table(&mut self, time: Duration) {
+        let deadline = clock::deadline(time);
+        while let Some(session) = &self.session
+            && self.verdict.is_joining()
+            && Instant::now() < deadline
+        {
+            sleep(POLL_INTERVAL).await;
+            match request_verdict(&self.client, session).await {
+                // A node is at its busiest while it fills its table.
+                Verdict::Failed(error) if error.kind == FailKind::Timeout => {}
+                verdict => self.verdict = verdict,
+            }
+        }
+    }
+
+    /// Returns the verdict at the time of the last request.
+    pub fn verdict(&self) -> Verdict {
+        self.verdict.clone()
+    }
+
+    /// Returns the connection, unless the last request has failed.
+    pub fn session(&self) -> Option<&Session> {
+        self.session.as_ref().filter(|_| !matches!(self.verdict, Verdict::Failed(_)))
+    }
+
+    /// Returns the verdict on a list that was read since the last request.
+    pub async fn confirm(&self) -> Verdict {
+        let Some(session) = self.session().filter(|_| self.verdict.is_complete()) else {
+            return self.verdict();
+        };
+        match request_verdict(&self.client, session).await {
+            // The node may have stopped, or changed its secret, during a long crawl.
+            Verdict::Failed(_) => Verdict::Complete,
+            verdict => verdict,
+        }
+    }
+
+    /// Returns the verified announcements of the node and its peers, and the verdict on them.
+    pub(crate) async fn list(&self) -> (Vec<SignedAnnouncement>, Verdict) {
+        let mut peers = Vec::new();
+        let Some(session) = self.session() else { return (peers, self.verdict()) };
+        let mut entries = pin!(self.client.list_peers_over(session, MAX_ENTRIES));
+        while let Some(entry) = entries.next().await {
+            match entry {
+                Ok(entry) => peers.push(entry.announcement),
+                Err(error) if peers.is_empty() => return (peers, Verdict::Failed(error)),
+                Err(error) => return (peers, Verdict::of_partial(error)),
+            }
+        }
+        (peers, self.confirm().await)
+    }
+}
+
+async fn request_verdict(client: &Client, session: &Session) -> Verdict {
+    match session.status().await {
+        Ok(status) => Verdict::of_status(status, client.has_other_secrets()),
+        // Another implementation may serve only its table.
+        Err(error) if error.kind == FailKind::Unsupported => Verdict::Complete,
+        Err(error) => Verdict::Failed(error),
+    }
+}

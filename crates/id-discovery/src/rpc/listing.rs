@@ -1,0 +1,121 @@
+//! The handler of `ListPeers`, and the standing that says whether a table is complete.
+
+use std::{sync::Arc, time::Duration};
+
+use id_proto::{ErrorCode, IdRange, ListPeersRequest, RpcResponse, iroh_base::PublicKey};
+use irpc::channel::{SendError, mpsc};
+use tokio::time::{Instant, timeout};
+
+use super::{
+    Responder, SecretsHandle,
+    callers::Callers,
+    dispatch::{send_items, send_partial},
+    handlers::not_a_member,
+};
+use crate::core::{
+    View,
+    standing::{Channels, Listing, Standing},
+};
+
+/// Maximum number of entries per sync. Clients of all releases request more, which distinguishes
+/// them from nodes. Origin: the default table size.
+pub(crate) const MAX_SYNC_ENTRIES: u32 = 65_536;
+
+/// How long a response waits for a table that is filling. Origin: a join takes a few round trips, and
+/// `id-cli` allows at least 5 s for a page.
+const FILL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum interval between checks during that wait, since the standing also depends on the time and
+/// on other tables. Origin: that at which clients poll the status.
+const FILL_POLL: Duration = Duration::from_millis(100);
+
+impl Responder {
+    /// Returns whether the node has just started, and its table may still lack most of the network.
+    pub fn is_joining(&self, view: &View) -> bool {
+        self.search_channels().is_searching(view, self.clock.now().mono)
+    }
+
+    /// Returns the node's current standing.
+    pub fn standing(&self) -> Standing {
+        let view = self.view.borrow().clone();
+        self.judge(&view, |it| it.standing())
+    }
+
+    /// Returns the node's standing, if `view` is not a complete list. The view must be this
+    /// responder's, and the one that the answer is made from.
+    pub fn doubt(&self, view: &View) -> Option<Standing> {
+        self.judge(view, |it| it.doubt())
+    }
+
+    /// Waits briefly while the table is filling. Returns it, as an error if it still is.
+    pub async fn filled_table(&self) -> Result<Arc<View>, Arc<View>> {
+        let (mut views, deadline) = (self.view.clone(), Instant::now() + FILL_TIMEOUT);
+        let mut is_running = true;
+        loop {
+            let view = views.borrow_and_update().clone();
+            if !self.judge(&view, |it| it.is_filling()) {
+                return Ok(view);
+            }
+            if !is_running || Instant::now() >= deadline {
+                return Err(view);
+            }
+            is_running = !matches!(timeout(FILL_POLL, views.changed()).await, Ok(Err(_)));
+        }
+    }
+
+    pub(super) fn judge<T>(&self, table: &View, judge: impl FnOnce(Listing<'_>) -> T) -> T {
+        let handle = self.secrets.get();
+        let merged = handle.filter(|_| !self.is_merged).map(|it| it.view.borrow().clone());
+        let (channels, now) = (self.search_channels(), self.clock.now());
+        let (merged, secrets) =
+            (merged.as_deref().unwrap_or(table), handle.map(SecretsHandle::lock));
+        judge(Listing { table, merged, secrets: secrets.as_deref(), channels, now })
+    }
+
+    fn search_channels(&self) -> Channels {
+        let [gossip, dht, mdns, dns] = self.channels.in_use().map(|(_, is_used)| is_used);
+        Channels { gossip, dht_or_dns: dht || dns, mdns }
+    }
+
+    pub(super) async fn list_peers(
+        &self,
+        caller: PublicKey,
+        callers: &Callers,
+        request: ListPeersRequest,
+        pages: mpsc::Sender<RpcResponse>,
+    ) -> Result<(), SendError> {
+        if !self.admits(caller, request.proof) {
+            return pages.send(not_a_member()).await;
+        }
+        if !self.charge_list(caller, callers) {
+            return pages.send(self.too_many_listings()).await;
+        }
+        let (view, max) = (self.view.borrow().clone(), request.max_entries as usize);
+        let items = view.encoded_entries(IdRange::ALL, self.clock.now().mono).take(max);
+        // Joining nodes sync from each other, and the owner's `revoke` watches the table fill.
+        let accepts_partial =
+            request.max_entries <= MAX_SYNC_ENTRIES || self.access.list().is_owner(&caller);
+        if accepts_partial || !self.judge(&view, |it| it.is_filling()) {
+            return send_items(&pages, Ok(items)).await;
+        }
+        send_partial(&pages, items).await?;
+        let filled = self.filled_table().await;
+        // The caller may have been revoked meanwhile.
+        if !self.admits(caller, request.proof) {
+            return pages.send(not_a_member()).await;
+        }
+        let (Ok(later) | Err(later)) = &filled;
+        let rest = arrivals(&view, later, self.clock.now().mono)
+            .take(max.saturating_sub(1 + view.entries.len()));
+        if filled.is_ok() {
+            return send_items(&pages, Ok(rest)).await;
+        }
+        send_partial(&pages, rest).await?;
+        pages.send(RpcResponse::error(ErrorCode::Busy, "the node's table is still filling")).await
+    }
+}
+
+/// Encodes the entries of `later` whose peers `earlier` lacks.
+fn arrivals(earlier: &View, later: &View, now: Duration) -> impl Iterator<Item = Vec<u8>> + Send {
+    let new = later.entries.iter().filter(|it| earlier.entry(&it.node_id()).is_none());
+    new.map(move |it| it.to_wire(now).encode())
+}
