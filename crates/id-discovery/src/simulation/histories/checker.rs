@@ -1,5 +1,7 @@
 //! Judges the lists and events of all hosts by the guarantees in docs/failure-detection.md.
 
+mod readers;
+
 use std::{sync::Arc, time::Duration};
 
 use super::{
@@ -29,6 +31,7 @@ pub(super) enum Broken {
     DeadListed,
     WrongList,
     FalseDeparture,
+    ShortAnswer,
     DeadReturned,
     Replay,
     Traffic,
@@ -50,6 +53,7 @@ struct Checker<'a> {
     cluster: Cluster<'a>,
     /// By observer, then by subject.
     pairs: Vec<Vec<Pair>>,
+    readers: Vec<readers::Reader>,
     checked_views: Vec<Option<Arc<View>>>,
     died_at: Vec<Option<Duration>>,
     awake_since: Vec<Option<Duration>>,
@@ -69,6 +73,7 @@ pub(super) fn check_with_bound(history: &History, dead_during_faults: Duration) 
     let mut checker = Checker {
         cluster: Cluster::new(history),
         pairs: vec![vec![Pair::default(); n]; n],
+        readers: vec![readers::Reader::new(n); n],
         checked_views: vec![None; n],
         died_at: vec![None; n],
         awake_since: vec![None; n],
@@ -92,6 +97,7 @@ impl Checker<'_> {
         let before = bytes(self);
         self.run_until(recovered + REST)?;
         self.check_lists()?;
+        self.check_none_is_joining()?;
         let n_nodes = self.cluster.hosts.iter().flat_map(Host::networks).count().max(1) as u64;
         // Nodes that started together may all verify a peer and sync in this time.
         let rate =
@@ -113,6 +119,7 @@ impl Checker<'_> {
                 if self.awake_since[id].is_some() {
                     self.check_events(id)?;
                     self.check_replay(id)?;
+                    self.check_answers(id)?;
                 }
             }
             (0..self.pairs.len()).try_for_each(|id| self.check_dead(id))?;
@@ -156,6 +163,21 @@ impl Checker<'_> {
                 let before =
                     pair.dialable_since.filter(|_| !moved.contains(&id) && !moved.contains(&peer));
                 pair.dialable_since = since(before, is_dialable);
+                let is_open = |from: Id, to: Id| {
+                    network.faults[from].blocked_from & network.faults[to].blocked_to == 0
+                };
+                let could_dial = is_dialable
+                    || is_dead
+                        && is_up[peer]
+                        && is_open(id, peer)
+                        && is_open(peer, id)
+                        && network.nodes[id].group == network.nodes[peer].group
+                        && !network.undialable.contains(&(id, peer));
+                let route = &mut self.readers[id].routes[peer];
+                *route = since(
+                    route.filter(|_| !moved.contains(&id) && !moved.contains(&peer)),
+                    could_dial,
+                );
             }
         }
     }
@@ -163,10 +185,14 @@ impl Checker<'_> {
     /// Returns the hosts that have stayed reachable for `id`: one path of possible connections has
     /// led to each for the time of a recovery.
     fn reachable(&self, id: Id) -> Vec<bool> {
+        self.reachable_from(vec![id])
+    }
+
+    fn reachable_from(&self, mut open: Vec<Id>) -> Vec<bool> {
         let has_held = |from: Id, to: Id| {
             self.pairs[from][to].dialable_since.is_some_and(|since| self.now() >= since + RECOVERY)
         };
-        let (mut is_reached, mut open) = (vec![false; self.pairs.len()], vec![id]);
+        let mut is_reached = vec![false; self.pairs.len()];
         while let Some(from) = open.pop() {
             for (to, is_reached) in is_reached.iter_mut().enumerate() {
                 if !*is_reached && (has_held(from, to) || has_held(to, from)) {

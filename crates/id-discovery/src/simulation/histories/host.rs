@@ -64,6 +64,11 @@ impl Host {
         self.process.as_ref().map(|it| it.merger.view())
     }
 
+    /// Returns the table that a client gets for the secret in use, and the ones for all others.
+    pub(super) fn tables(&self) -> impl Iterator<Item = &Arc<View>> {
+        self.process.iter().flat_map(|it| &it.joined).map(|(_, view)| view)
+    }
+
     pub(super) fn networks(&self) -> Vec<usize> {
         self.process.iter().flat_map(|it| &it.joined).map(|(index, _)| *index).collect()
     }
