@@ -15,6 +15,7 @@ mod farm;
 mod get;
 mod hostile;
 mod impostor;
+mod list;
 mod member;
 mod newer_peer;
 mod proxy;
@@ -27,7 +28,7 @@ mod wire;
 
 use clap::Parser;
 
-/// What surrounds nodes in the lab. Runs until it is killed, except for `dial`, `get`, `events` and `roster`.
+/// What surrounds nodes in the lab. Runs until it is killed, except for `dial`, `list`, `get`, `events` and `roster`.
 #[derive(Debug, Parser)]
 enum Command {
     /// Runs mainline DHT servers that know each other
@@ -44,6 +45,8 @@ enum Command {
     Member(Box<member::Member>),
     /// Reaches members through the libraries, and ends
     Dial(dial::Dial),
+    /// Prints the names that id-client's `Target` lists, and ends
+    List(list::List),
     /// Runs a host without the secret that poses as a member
     Impostor(impostor::Impostor),
     /// Runs a peer of a release to come
@@ -80,6 +83,7 @@ async fn main() -> anyhow::Result<()> {
         Command::StockMdns(peer) => peer.run().await,
         Command::Member(member) => member.run().await,
         Command::Dial(dial) => dial.run().await,
+        Command::List(list) => list.run().await,
         Command::Impostor(host) => host.run().await,
         Command::NewerPeer(peer) => peer.run().await,
         Command::Relay(relay) => relay.run().await,

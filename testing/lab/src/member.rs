@@ -37,6 +37,9 @@ pub(crate) struct Member {
     /// Join an operator's network instead
     #[arg(long)]
     invitation: Option<Invitation>,
+    /// Read the list all the time, and print each new one that is complete
+    #[arg(long)]
+    lists: bool,
 }
 
 impl Member {
@@ -75,11 +78,19 @@ impl Member {
         println!("node: {}@{}", endpoint.id(), bound.first().context("no socket")?);
         println!("ready");
         let (mut events, mut standing) = (id.events(), None);
-        let mut ticks = tokio::time::interval(Duration::from_millis(200));
+        let mut ticks =
+            tokio::time::interval(Duration::from_millis(if self.lists { 5 } else { 200 }));
+        let mut last = String::new();
         loop {
             let event = tokio::select! {
                 event = events.next() => event.context("the events have ended")?,
                 _ = ticks.tick() => {
+                    if let Some(Ok(peers)) = self.lists.then(|| id.try_peers()) {
+                        let names: String = peers.map(|it| format!(" {}", called(&it))).collect();
+                        if std::mem::replace(&mut last, names) != last {
+                            println!("list: [{last} ]");
+                        }
+                    }
                     let state = id.standing().state;
                     if standing.replace(state) != Some(state) {
                         println!("standing: {}", state.as_str());

@@ -22,6 +22,7 @@ mod outsiders;
 mod partition;
 mod presence;
 mod private;
+mod readers;
 mod readme;
 mod relay_access;
 mod relays;
@@ -32,6 +33,7 @@ mod roster;
 mod secrets;
 mod services;
 mod setups;
+mod sources;
 mod squatter;
 mod standing;
 mod topologies;
@@ -48,6 +50,7 @@ use anyhow::{Result, bail};
 
 use self::{
     Tier::{Bench, Ci, Release},
+    readers::Work,
     revocation::Kind::{Roster, SharedSecret},
     services::{
         hubs,
@@ -216,6 +219,13 @@ const SINGLE: &[Scenario] = &[
     s(Release, "revocations-20",               4,  NONE,          &|it| truth::churn::revocations(it, 20), "the same with 20 revocations"),
     alone(Release, "revocations-20-of-10",     10, NONE,          &|it| truth::churn::revocations(it, 20), "the same among 10, where not all are neighbours"),
     s(Bench,   "revocations-20-of-30",         30, NONE,          &|it| truth::churn::revocations(it, 20), "the same among 30, who saturate two cores, and then suspect each other"),
+    s(Ci,      "readers",                      7,  NONE,          &|it| readers::history(it, 2, Work::Mixed), "all surfaces are read during revocations, restarts and faults: short answers that claim success"),
+    alone(Ci,  "readers-19",                   19, NONE,          &|it| readers::history(it, 2, Work::Revocations), "the same during two handovers of a large network"),
+    alone(Release, "readers-mixed-19",         19, NONE,          &|it| readers::history(it, 2, Work::Mixed), "the same with restarts and faults"),
+    alone(Release, "readers-20-revocations",   20, NONE,          &|it| readers::history(it, 20, Work::Revocations), "the same during 20 revocations among 20"),
+    s(Ci,      "sources",                      4,  NONE,          &sources::flags,                    "the flags of `peers` with gossip, bootstrap peers and a bare id, on a machine without a node"),
+    s(Ci,      "lan-only",                     2,  NONE,          &sources::lan_only,                 "nodes with a shared secret that cannot meet name --internet"),
+    s(Ci,      "relayed-diagnosis",            3,  NONE,          &hubs::diagnosis,                   "ping and peers -v show a direct path behind NAT, and doctor and the log name a dead hub"),
     s(Ci,      "autoscaling",                  7,  NONE,          &|it| truth::churn::autoscaling(it, 10), "10 ephemeral workers vanish: no trace and no alert remains"),
     alone(Release, "autoscaling-day",          12, NONE,          &|it| truth::churn::autoscaling(it, 200), "the same with 200, in waves of 10"),
     s(Ci,      "roster-obstacles",             4,  NONE,          &standing::obstacles,               "join with a wrong clock and a stale address, and a start on a full disk"),

@@ -55,12 +55,14 @@ impl World {
     }
 
     /// Returns a shell script for `host`, in whose environment `id-cli` finds that host's node.
+    /// `$LAB` is the program `id-lab`.
     pub(crate) fn shell(&self, host: usize, script: &str) -> Command {
         let mut shell = self.network.command(host, "sh".as_ref());
         let script =
             format!("export PATH=\"${{1%/*}}:$PATH:/usr/sbin\" ID_CLI_DATA_DIR=\"$2\"\n{script}");
         shell.args(["-ec", &script, "sh"]).arg(&self.tools.cli).arg(self.data_dir(host));
         forget_settings(shell.current_dir(&self.files));
+        shell.env("LAB", &self.tools.lab);
         shell
     }
 

@@ -70,6 +70,28 @@ pub(crate) fn outage(world: &mut World) -> Result<Finding> {
     super::faults::outage(world, 4)
 }
 
+/// Two spokes have a direct path, which outlasts their hub.
+pub(crate) fn diagnosis(world: &mut World) -> Result<Finding> {
+    star(world, &[Usual, Usual], &[])?;
+    await_up(world, 2, 2)?;
+    let _forwarder = forward(world, 2, "7000 echo --on n03")?;
+    let stream = connect(world, 2, 7000)?;
+    until("the path is direct", || Ok(relayed(world, &stream, 20_000)? < 10_000))?;
+    let says = |world: &World, args: &[&str], start: &str, text: &str| {
+        until(&format!("{args:?} says {text:?}"), || {
+            Ok(world.cli(2, args)?.0.lines().any(|it| it.starts_with(start) && it.contains(text)))
+        })
+    };
+    says(world, &["ping", "n03"], "", "direct path")?;
+    says(world, &["peers", "-v"], "n03", "direct")?;
+    world.kill(&[1]);
+    until("the loss is logged", || Ok(!world.logged(2, "member_lost")?.is_empty()))?;
+    says(world, &["ping", "n03"], "", "direct path")?;
+    says(world, &["doctor"], "Most likely", "no hub works (n01")?;
+    says(world, &["doctor"], "Most likely", "n01 is lost")?;
+    Ok(Finding::count(0))
+}
+
 fn name(host: usize) -> String {
     format!("n{host:02}")
 }

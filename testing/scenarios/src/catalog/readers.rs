@@ -1,0 +1,229 @@
+//! Reads every surface without a pause, during routine work and faults.
+//!
+//! The invariant: an answer that claims success has every database. These hosts were listed before,
+//! and stay up and reachable.
+
+use std::{
+    ops::Range,
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
+
+use anyhow::{Result, ensure};
+
+use super::{
+    roster::{await_agreement, until},
+    standing::invitation,
+};
+use crate::{report::Finding, world::World};
+
+/// The hosts with readers. The first is the operator, and the second suffers the faults.
+const OPERATOR: usize = 1;
+const PATIENT: usize = 2;
+/// Half of a round trip.
+const DELAY: Duration = Duration::from_millis(20);
+const HTTP: [&str; 2] = ["--http", "0.0.0.0:9479"];
+const DNS: [&str; 2] = ["--dns", "127.0.0.1:8600"];
+
+/// Each script prints the names in an answer, and succeeds if the answer claims success.
+const SURFACES: [(&str, &str); 9] = [
+    (
+        "peers",
+        r#"out=$(id-cli peers --local --tag role=db --depth 0 --json) || echo "$out" | grep -q '"complete": true'
+        echo "$out" | jq '.peers[].name'"#,
+    ),
+    ("table", r#"out=$(id-cli peers --local); echo "$out" | grep -E ' (up|suspected) '"#),
+    (
+        "members",
+        r#"out=$(id-cli members --json); echo "$out" | jq '.members[] | select(.state == "up").name'"#,
+    ),
+    (
+        "services",
+        r#"out=$(id-cli services --json); echo "$out" | jq '.services[] | select(.health == "up").member'"#,
+    ),
+    (
+        "/peers.json",
+        "curl -sf 127.0.0.1:9479/peers.json | jq -en 'input | select(.crawl.complete) | .peers[].name'",
+    ),
+    (
+        "/targets",
+        r#"out=$(curl -sf 127.0.0.1:9479/targets); echo "$out" | jq '.[].labels.__meta_id_name'"#,
+    ),
+    (
+        "DNS",
+        r#"out=$(dig @127.0.0.1 -p 8600 +noall +comments +answer +tries=1 $NAMES)
+        case $out in *SERVFAIL*|*error*) exit 1; esac; echo "$out""#,
+    ),
+    ("Target", r#"ticket=$(id-cli ticket --with-secret); "$LAB" list "$ticket""#),
+    (
+        "ticket",
+        r#"ticket=$(id-cli ticket --with-secret); id-cli peers "$ticket" --depth 0 --format tsv --data-dir none"#,
+    ),
+];
+
+/// What happens during a history.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Work {
+    /// Joins and revocations.
+    Revocations,
+    /// Also a change of the secret, a reload, a restart, a crash and an isolation.
+    Mixed,
+}
+
+/// Counts the short answers that claim success.
+pub(crate) fn history(world: &mut World, n_revocations: usize, work: Work) -> Result<Finding> {
+    let databases = PATIENT + 1..world.n_hosts();
+    found(world, databases.clone())?;
+    let names: Vec<_> = databases.map(|host| format!("n{host:02}")).collect();
+    // The README's script has a thread of its own.
+    let mut threads =
+        [(OPERATOR, &SURFACES[..1]), (OPERATOR, &SURFACES[1..]), (PATIENT, &SURFACES[..])].map(
+            |(host, all)| {
+                Vec::from_iter(all.iter().map(|it| Reader::new(world, host, *it, &names)))
+            },
+        );
+    threads.iter_mut().flatten().try_for_each(Reader::await_complete)?;
+    let lists = |world: &World| world.printed("library", "list");
+    until("the library lists all", || {
+        Ok(lists(world)?.last().is_some_and(|it| n_missing(it, &names) == 0))
+    })?;
+    let (n_earlier, is_over) = (lists(world)?.len(), &AtomicBool::new(false));
+    thread::scope(|scope| {
+        let threads = threads.each_mut().map(|readers| {
+            scope.spawn(move || {
+                while !is_over.load(Ordering::Relaxed) {
+                    readers.iter_mut().try_for_each(Reader::record)?;
+                }
+                anyhow::Ok(())
+            })
+        });
+        let outcome = perform(world, n_revocations, work);
+        is_over.store(true, Ordering::Relaxed);
+        threads.into_iter().try_for_each(|it| it.join().expect("readers do not panic")).and(outcome)
+    })?;
+    // A surface that never succeeds would keep the invariant too.
+    threads.iter_mut().flatten().try_for_each(Reader::await_complete)?;
+    let lists = lists(world)?.split_off(n_earlier);
+    let mut n_all = lists.iter().filter(|it| n_missing(it, &names) > 0).count();
+    let mut note = format!("Discovery: {} different lists, {n_all} short", lists.len());
+    for Reader { label, n_complete, n_refused, n_short, .. } in threads.iter().flatten() {
+        note += &format!("\n{label}: {n_complete} complete, {n_refused} refused, {n_short} short");
+        n_all += n_short;
+    }
+    Ok(Finding::count(n_all).noting(note))
+}
+
+fn found(world: &mut World, databases: Range<usize>) -> Result<()> {
+    world.impair(0, DELAY)?;
+    world.mute_mdns()?;
+    world.start(OPERATOR, &[["init", "office"], ["--listen-port", "4433"], HTTP, DNS].concat())?;
+    for host in [PATIENT].into_iter().chain(databases) {
+        let invitation = invitation(world, OPERATOR, &["--name", &format!("n{host:02}")])?;
+        let role =
+            if host == PATIENT { DNS } else { ["--tag=role=db", "--service=db=5432,check=none"] };
+        world.start(host, &[["join", &invitation], HTTP, role].concat())?;
+    }
+    let invitation = invitation(world, OPERATOR, &["--name", "library"])?;
+    world.start_member(OPERATOR, "library", &["--invitation", &invitation, "--lists"])?;
+    await_agreement(world, &world.running())
+}
+
+fn perform(world: &mut World, n_revocations: usize, work: Work) -> Result<()> {
+    let last = world.n_hosts();
+    for round in 0..n_revocations {
+        let name = format!("stolen-{round}");
+        world.start(last, &["join", &invitation(world, OPERATOR, &["--name", &name])?])?;
+        await_agreement(world, &world.running())?;
+        world.expect(OPERATOR, &["revoke", &name, "--timeout", "60"], 0)?;
+        expect_refusal(world, last)?;
+        world.forget(last)?;
+    }
+    if work == Work::Revocations {
+        return Ok(());
+    }
+    for step in ["add", "use", "remove"] {
+        world.expect(OPERATOR, &["secret", step, "--timeout", "60"], 0)?;
+    }
+    world.reload(PATIENT)?;
+    for is_crash in [false, true] {
+        if is_crash {
+            world.kill(&[PATIENT])
+        } else {
+            world.stop(&[PATIENT])?
+        }
+        world.start(PATIENT, &[])?;
+        await_agreement(world, &world.running())?;
+    }
+    world.cut(&[PATIENT])?;
+    until("the isolated node lists no peer", || {
+        Ok(world.document(PATIENT, &["status"])?["status"]["table_size"] == 0)
+    })?;
+    expect_refusal(world, PATIENT)?;
+    world.heal(&[PATIENT])?;
+    await_agreement(world, &world.running())
+}
+
+/// Waits until the node is revoked or isolated, and checks that `Target` then says so.
+fn expect_refusal(world: &World, host: usize) -> Result<()> {
+    until("the node doubts its list", || Ok(world.cli(host, &["peers"])?.1 == Some(3)))?;
+    let script = r#""$LAB" list "$(id-cli ticket --with-secret)""#;
+    let error = String::from_utf8(world.shell(host, script).output()?.stderr)?;
+    ensure!(error.contains("the list is incomplete"), "on host {host}, Target says {error:?}");
+    Ok(())
+}
+
+/// One surface on one host, and the counts of its answers.
+struct Reader<'a> {
+    label: String,
+    script: Command,
+    names: &'a [String],
+    n_complete: usize,
+    n_refused: usize,
+    n_short: usize,
+}
+
+impl<'a> Reader<'a> {
+    fn new(
+        world: &World,
+        host: usize,
+        (surface, script): (&str, &str),
+        names: &'a [String],
+    ) -> Self {
+        // The nodes share the processors with the readers, and come first.
+        let mut script = world.shell(host, &format!("renice -n 10 $$ >/dev/null\n{script}"));
+        script.env(
+            "NAMES",
+            names.iter().map(|it| format!("{it}.node.office.internal ")).collect::<String>(),
+        );
+        let label = format!("{surface} on host {host}");
+        Self { label, script, names, n_complete: 0, n_refused: 0, n_short: 0 }
+    }
+
+    /// Returns the number of missing databases, if the answer claims success.
+    fn read(&mut self) -> Result<Option<usize>> {
+        let output = self.script.output()?;
+        Ok(output
+            .status
+            .success()
+            .then(|| n_missing(&String::from_utf8_lossy(&output.stdout), self.names)))
+    }
+
+    fn record(&mut self) -> Result<()> {
+        match self.read()? {
+            None => self.n_refused += 1,
+            Some(0) => self.n_complete += 1,
+            Some(_) => self.n_short += 1,
+        }
+        Ok(())
+    }
+
+    fn await_complete(&mut self) -> Result<()> {
+        until(&format!("{} lists all", self.label), || Ok(self.read()? == Some(0)))
+    }
+}
+
+fn n_missing(answer: &str, names: &[String]) -> usize {
+    names.iter().filter(|name| !answer.contains(*name)).count()
+}
