@@ -194,7 +194,8 @@ impl SignedAnnouncement {
         Ok(signed)
     }
 
-    /// Returns the version of the author's [`Keyring`](crate::Keyring), if it has one.
+    /// Returns the version of the author's [`Keyring`](crate::Keyring), if it has one. That is
+    /// [`Keyring::UNSAVED`](crate::Keyring::UNSAVED) while a restart would lose this network's secret.
     pub fn keyring(&self) -> Option<u64> {
         self.items().into_iter().find_map(wire::decode_keyring)
     }

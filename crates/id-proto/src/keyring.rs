@@ -65,6 +65,9 @@ pub struct Keyring {
 }
 
 impl Keyring {
+    /// The version that a node announces under a secret which it has not saved yet.
+    pub const UNSAVED: u64 = 0;
+
     /// Derives the network of each secret, in order.
     ///
     /// # Errors

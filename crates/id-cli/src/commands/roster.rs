@@ -51,7 +51,8 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
                 stdout().write_all(text.as_bytes())?;
                 listing.warn_of_only_operator();
                 let unfinished = listing.report_unfinished();
-                Ok(presence.report_doubt().unwrap_or(unfinished))
+                let doubt = presence.report_doubt().filter(|_| unfinished == Exit::Ok);
+                Ok(doubt.unwrap_or(unfinished))
             }
             Some(MembersChange::Adopt(args)) => {
                 adopt::run(operator, &ids(&args.except), args.yes).await

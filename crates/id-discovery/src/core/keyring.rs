@@ -17,7 +17,7 @@ mod sharing;
 use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::{
-    Network, NetworkTag, SecretState, SignedKeyring,
+    Keyring, Network, NetworkTag, SecretState, SignedKeyring,
     iroh_base::PublicKey,
     roster::{Summary, Unfinished},
 };
@@ -109,6 +109,10 @@ pub(crate) struct Secrets {
     finish_at: Option<Duration>,
     /// Whether the roster or the keyring has changed since it was saved.
     is_unsaved: bool,
+    /// The networks whose secret a restart would lose.
+    unsaved_secrets: BTreeSet<NetworkTag>,
+    /// The ones among them that the current write covers.
+    saving_secrets: BTreeSet<NetworkTag>,
     /// The Unix time in seconds at which pushed records have to be saved.
     save_at: Option<u64>,
     /// Whether the last attempt to save has failed. A save that is merely pending is no fault.
@@ -156,6 +160,8 @@ impl Secrets {
             rivals: Vec::new(),
             finish_at: None,
             is_unsaved: false,
+            unsaved_secrets: BTreeSet::new(),
+            saving_secrets: BTreeSet::new(),
             save_at: None,
             has_save_failed: false,
             is_behind,
@@ -166,8 +172,10 @@ impl Secrets {
 
     fn set(&mut self, keyring: SignedKeyring) {
         // Cannot fail: a keyring's secrets have the same bounds as a network's.
-        self.networks = keyring.networks().unwrap_or_default();
-        self.keyring = Some(keyring);
+        let networks = keyring.networks().unwrap_or_default();
+        let is_unsaved = |tag: &NetworkTag| !self.knows(*tag) || self.unsaved_secrets.contains(tag);
+        self.unsaved_secrets = networks.iter().map(|it| it.0.tag()).filter(is_unsaved).collect();
+        (self.networks, self.keyring) = (networks, Some(keyring));
         (self.is_unsaved, self.is_behind, self.is_signer) = (true, false, false);
         self.update_history();
     }
@@ -273,6 +281,13 @@ impl Secrets {
         self.keyring.as_ref().map_or(0, |keyring| keyring.version)
     }
 
+    /// Returns the keyring version to announce in `network`. Operators count a node as having a secret,
+    /// and the revocations before it, only once the node has saved it.
+    pub(crate) fn announced_version(&self, network: NetworkTag) -> Option<u64> {
+        let version = self.keyring.as_ref()?.version;
+        Some(if self.unsaved_secrets.contains(&network) { Keyring::UNSAVED } else { version })
+    }
+
     pub(crate) fn roster(&self) -> Option<&Roster> {
         self.roster.as_ref()
     }
@@ -303,12 +318,15 @@ impl Secrets {
     /// Records that a copy of the state is being written.
     pub(crate) fn begin_save(&mut self) {
         (self.is_unsaved, self.save_at) = (false, None);
+        self.saving_secrets = self.unsaved_secrets.clone();
     }
 
     /// Records whether that copy is on disk.
     pub(crate) fn end_save(&mut self, is_saved: bool) {
         self.is_unsaved |= !is_saved;
         self.has_save_failed = !is_saved;
+        let covered = std::mem::take(&mut self.saving_secrets);
+        self.unsaved_secrets.retain(|tag| !(is_saved && covered.contains(tag)));
     }
 
     /// Has the state saved again.

@@ -29,9 +29,11 @@ impl Kind {
     }
 
     fn revoke(self, world: &World, by: usize, name: &str) -> Result<[String; 2]> {
-        let command: &[&str] =
-            if self == Self::Roster { &["revoke"] } else { &["secret", "exclude"] };
-        world.expect(by, &[command, &[name, "--yes"]].concat(), 0)
+        world.expect(by, &[self.command(), &[name, "--yes"]].concat(), 0)
+    }
+
+    fn command(self) -> &'static [&'static str] {
+        if self == Self::Roster { &["revoke"] } else { &["secret", "exclude"] }
     }
 }
 
@@ -213,12 +215,15 @@ pub(super) fn full_disk(world: &mut World, kind: Kind) -> Result<Finding> {
     kind.office(world, 4)?;
     world.await_file(3, "peers")?;
     [2, 3].iter().try_for_each(|host| world.set_disk_full(*host, true))?;
-    kind.revoke(world, 1, "n04")?;
+    let revoke = [kind.command(), &["n04", "--yes", "--timeout", "5"]].concat();
+    world.expect(1, &revoke, 3)?;
+    await_lacking(world, kind, ["n02", "n03"], "has not saved it")?;
     let [_, error] = world.expect(2, &["secret", "status"], 3)?;
     ensure!(error.contains("cannot save"), "{error}");
     world.kill(&[3]);
     [2, 3].iter().try_for_each(|host| world.set_disk_full(*host, false))?;
     await_one_network(world, &[1, 2], &[4])?;
+    until("the save is announced", || Ok(world.cli(1, &["secret", "status"])?.1 == Some(0)))?;
     // Both restart beside the thief.
     world.kill(&[2]);
     world.cut(&[2, 3, 4])?;
@@ -230,6 +235,38 @@ pub(super) fn full_disk(world: &mut World, kind: Kind) -> Result<Finding> {
     world.heal(&[2, 3, 4])?;
     await_one_network(world, &[1, 3], &[4])?;
     Ok(Finding::count(0))
+}
+
+/// Two members with a long failure timeout are cut off during a revocation, and so stay listed.
+pub(super) fn cut_off(world: &mut World) -> Result<Finding> {
+    office(world, 5)?;
+    world.stop(&[2, 3])?;
+    world.start_together(&[2, 3], &["--failure-timeout", "2m"])?;
+    await_agreement(world, &[1, 2, 3, 4, 5])?;
+    world.cut(&[2, 3, 4])?;
+    let [_, said] = world.expect(1, &["revoke", "n04", "--yes", "--timeout", "2"], 3)?;
+    ensure!(said.contains("n02") && said.contains("n03"), "{said}");
+    await_lacking(world, Kind::Roster, ["n02", "n03"], "doesn't answer")?;
+    world.heal(&[2, 3, 4])?;
+    await_one_network(world, &[1, 2, 3, 5], &[4])?;
+    until("all have the secret", || Ok(world.cli(1, &["secret", "status"])?.1 == Some(0)))?;
+    Ok(Finding::count(0))
+}
+
+/// Waits until `secret status` on host 1 gives this reason for the members, and never succeeds
+/// meanwhile. `members` must name them too.
+fn await_lacking(world: &World, kind: Kind, names: [&str; 2], reason: &str) -> Result<()> {
+    until("the status has the reason", || {
+        let [out, _] = world.expect(1, &["secret", "status"], 3)?;
+        Ok(names
+            .iter()
+            .all(|name| out.lines().any(|it| it.starts_with(name) && it.contains(reason))))
+    })?;
+    if kind == Kind::Roster {
+        let [_, said] = world.expect(1, &["members", "--timeout", "2"], 3)?;
+        ensure!(names.iter().all(|name| said.contains(name)), "{said}");
+    }
+    Ok(())
 }
 
 /// A member is restored from a backup with the stolen secret, and starts beside the thief.

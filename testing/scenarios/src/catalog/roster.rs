@@ -35,8 +35,10 @@ pub(crate) fn slow_disk(world: &mut World) -> Result<Finding> {
     let is_attached =
         || Ok(fs::read_to_string(&attached).ok().filter(|it| it.contains("attached")));
     poll(Instant::now() + PATIENCE, REST, is_attached)?.context("strace does not attach")?;
-    let mut revoke =
-        world.shell(1, "TERM=xterm script -qec 'stty cols 80; id-cli revoke n04 --yes' /dev/null");
+    let mut revoke = world.shell(
+        1,
+        "TERM=xterm script -qec 'stty cols 80; id-cli revoke n04 --yes --timeout 90' /dev/null",
+    );
     let revoke = thread::spawn(move || capture(&mut revoke));
     let mut slowest = Duration::ZERO;
     while !revoke.is_finished() {

@@ -1,5 +1,5 @@
 //! The secrets of each node, derived from the announcements that it signed in each secret's
-//! network.
+//! network. A node has a secret once it has saved it, and lacks it while it is listed without that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +25,9 @@ const MAX_ASKED: usize = 16;
 /// Maximum number of nodes named in one sentence. Origin: one or two terminal lines.
 const MAX_NAMED: usize = 5;
 
+/// The reason why a node that uses the newest secret still lacks it.
+const UNSAVED: &str = "it has not saved it, and would lose it in a restart: check its disk";
+
 /// A node, and the secrets that it knows.
 #[derive(Debug, Clone)]
 pub(crate) struct Member {
@@ -33,9 +36,15 @@ pub(crate) struct Member {
     pub(crate) addr: EndpointAddr,
     /// The networks that it announces itself in; empty if it is gone.
     pub(crate) networks: BTreeSet<NetworkTag>,
+    /// The networks whose secret it has saved, according to its last announcements.
+    pub(crate) saved: BTreeSet<NetworkTag>,
 }
 
 impl Member {
+    fn new(name: Option<String>, addr: EndpointAddr) -> Self {
+        Self { name, addr, networks: BTreeSet::new(), saved: BTreeSet::new() }
+    }
+
     pub(crate) fn is_live(&self) -> bool {
         !self.networks.is_empty()
     }
@@ -102,15 +111,27 @@ impl Secrets {
         };
         let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
         for peer in session.states().await?.into_iter().filter(|peer| is_gone(peer.state)) {
-            secrets.note(&peer.entry.announcement, None);
+            secrets.note(&peer.entry.announcement);
         }
         for (network, _) in secrets.networks.clone() {
-            // Query each network separately: a proof of one secret reveals nothing about the
-            // others.
-            let listed =
-                client.clone().with_network(only(&network)).list_peers_over(node, MAX_ENTRIES);
-            let listed: Vec<_> = listed.map_ok(|entry| entry.announcement).try_collect().await?;
-            listed.iter().for_each(|peer| secrets.note(peer, Some(network.tag())));
+            for peer in list(client, node, &network).await? {
+                secrets.note(&peer).networks.insert(network.tag());
+            }
+        }
+        // The node stays in the network of a removed secret while members have yet to follow.
+        for network in secrets.removed() {
+            let listed = match list(client, node, &network).await {
+                Err(error) if error.kind == FailKind::NotMember => continue,
+                listed => listed?,
+            };
+            let newest = secrets.newest().tag();
+            for peer in listed {
+                let member = secrets.note(&peer);
+                // A member that has followed and then stopped leaves a stale entry there.
+                if !member.is_live() && !member.saved.contains(&newest) {
+                    member.networks.insert(network.tag());
+                }
+            }
         }
         secrets.add_unseen();
         Ok(secrets)
@@ -124,7 +145,7 @@ impl Secrets {
         self.unseen = listed.into_iter().filter(|id| !self.members.contains_key(id)).collect();
         for id in self.unseen.iter().copied() {
             let name = self.name(&id).map(str::to_owned);
-            self.members.insert(id, Member { name, addr: id.into(), networks: BTreeSet::new() });
+            self.members.insert(id, Member::new(name, id.into()));
         }
     }
 
@@ -165,14 +186,17 @@ impl Secrets {
         if unfinished.is_empty() { Exit::Ok } else { Exit::Unmet }
     }
 
-    fn note(&mut self, peer: &SignedAnnouncement, network: Option<NetworkTag>) {
+    fn note(&mut self, peer: &SignedAnnouncement) -> &mut Member {
         let member = self.members.entry(peer.node_id);
-        let member = member.or_insert_with(|| Member {
-            name: peer.name.clone(),
-            addr: peer.endpoint_addr(),
-            networks: BTreeSet::new(),
-        });
-        member.networks.extend(network);
+        let member = member.or_insert_with(|| Member::new(peer.name.clone(), peer.endpoint_addr()));
+        member.saved.extend((peer.keyring() != Some(Keyring::UNSAVED)).then_some(peer.network_tag));
+        member
+    }
+
+    /// Returns the networks of the removed secrets, the newest first.
+    fn removed(&self) -> Vec<Network> {
+        let all = self.keyring.iter().flat_map(|it| it.networks().unwrap_or_default()).rev();
+        all.filter(|(_, state)| *state == SecretState::Removed).map(|(it, _)| it).collect()
     }
 
     /// Returns the network of the newest secret.
@@ -187,16 +211,30 @@ impl Secrets {
 
     /// Returns the number of live nodes with the newest secret.
     pub(crate) fn n_holders(&self) -> usize {
-        self.members.values().filter(|it| it.networks.contains(&self.newest().tag())).count()
+        self.n_holders_of(self.newest().tag())
+    }
+
+    /// Returns the number of live nodes that are in `network`, and have saved its secret.
+    pub(crate) fn n_holders_of(&self, network: NetworkTag) -> usize {
+        let has = |it: &&Member| it.networks.contains(&network) && it.saved.contains(&network);
+        self.members.values().filter(has).count()
     }
 
     /// Returns the live nodes that are entitled to the newest secret but lack it.
     pub(crate) fn lacking(&self) -> Vec<PublicKey> {
-        let newest = self.newest().tag();
-        let lacks = |(id, member): &(&PublicKey, &Member)| {
-            member.is_live() && !member.networks.contains(&newest) && self.may_know(id)
-        };
-        self.members.iter().filter(lacks).map(|(id, _)| *id).collect()
+        let lacking = self.members.iter().filter(|(id, it)| it.is_live() && self.lacks(id, it));
+        lacking.map(|(id, _)| *id).collect()
+    }
+
+    fn lacks(&self, id: &PublicKey, member: &Member) -> bool {
+        !member.saved.contains(&self.newest().tag()) && self.may_know(id)
+    }
+
+    /// Describes the live nodes that a completed change has not reached, if any.
+    pub(crate) fn lacking_notice(&self) -> Option<String> {
+        let is_complete = self.networks.len() == 1;
+        let names = self.names(|id, it| is_complete && it.is_live() && self.lacks(id, it))?;
+        Some(format!("up, but without the new secret on disk: {names}"))
     }
 
     /// Returns whether a node is entitled to the newest secret.
@@ -217,9 +255,10 @@ impl Secrets {
         ))
     }
 
-    /// Describes the entitled nodes that are offline, if any.
+    /// Describes the offline nodes that lack the newest secret, if it was ever changed.
     pub(crate) fn offline_notice(&self) -> Option<String> {
-        let names = self.names(|id, member| !member.is_live() && self.may_know(id))?;
+        self.keyring.as_ref().filter(|it| it.secrets.len() > 1)?;
+        let names = self.names(|id, member| !member.is_live() && self.lacks(id, member))?;
         Some(format!("offline, and will receive the new secret when they return: {names}"))
     }
 
@@ -302,21 +341,34 @@ impl Secrets {
     pub(crate) async fn reasons(&self, client: &Client, by: &Self) -> Vec<(PublicKey, String)> {
         let keyring = self.keyring.as_deref().filter(|it| holds(Some(it), self.newest()));
         let operator = keyring.map(|keyring| keyring.operator);
-        let asked =
-            self.lacking().into_iter().take(MAX_ASKED).map(async |id| {
-                (id, why(&by.ask_member(client, &self.members[&id]).await, operator))
-            });
+        let asked = self.lacking().into_iter().take(MAX_ASKED).map(async |id| {
+            let member = &self.members[&id];
+            match member.networks.contains(&self.newest().tag()) {
+                true => (id, UNSAVED.to_owned()),
+                false => (id, why(&by.ask_member(client, member).await, operator)),
+            }
+        });
         join_all(asked).await
     }
 
     /// Queries a member under its newest secret, because under an older one it responds only to
     /// known nodes.
     async fn ask_member(&self, client: &Client, member: &Member) -> Result<ToldKeyring, AskError> {
-        let mut networks = self.networks.iter().map(|(network, _)| network);
-        let network = networks.rfind(|it| member.networks.contains(&it.tag()));
+        let (live, removed) = (self.networks.iter().map(|(it, _)| it), self.removed());
+        let network = live.rev().chain(&removed).find(|it| member.networks.contains(&it.tag()));
         let client = client.clone().with_network(only(network.unwrap_or(self.newest())));
         client.connect(member.addr.clone()).await?.keyring(0).await
     }
+}
+
+/// Lists the node's table of one secret. A proof of one secret reveals nothing about the others.
+async fn list(
+    client: &Client,
+    node: &Session,
+    network: &Network,
+) -> Result<Vec<SignedAnnouncement>, AskError> {
+    let listed = client.clone().with_network(only(network)).list_peers_over(node, MAX_ENTRIES);
+    listed.map_ok(|entry| entry.announcement).try_collect().await
 }
 
 fn explain(work: Unfinished) -> &'static str {

@@ -159,8 +159,14 @@ impl<'a> Listing<'a> {
             let id = id.fmt_short();
             stderr::hint(&format!("run `id-cli revoke {id}`, or `id-cli members admit {id}`"));
         }
+        self.secrets.offline_notice().iter().for_each(|notice| stderr::note(notice));
+        let lacking = self.secrets.lacking_notice();
+        if let Some(notice) = &lacking {
+            stderr::failure(notice);
+            stderr::hint("`id-cli secret status` shows why");
+        }
         match self.secrets.report_unfinished() {
-            Exit::Ok if !self.roster.disputed().is_empty() => Exit::Unmet,
+            Exit::Ok if lacking.is_some() || !self.roster.disputed().is_empty() => Exit::Unmet,
             exit => exit,
         }
     }

@@ -25,13 +25,14 @@ pub(super) fn to_text(secrets: &Secrets, lacking: &[(PublicKey, String)]) -> Str
     let mut text = format!("{:<12}{:<10}NODES\n", "SECRET OF", "STATE");
     for (network, of) in &secrets.networks {
         let tag = network.tag();
-        let n = secrets.members.values().filter(|it| it.networks.contains(&tag)).count();
+        let n = secrets.n_holders_of(tag);
         let short = &tag.to_string()[..10];
         text += &format!("{short:<12}{:<10}{n} of {n_live}\n", state(*of));
     }
     for (id, why) in lacking {
         text += &format!("{} lacks the newest: {why}\n", secrets.label(id));
     }
+    text.extend(secrets.offline_notice().map(|notice| notice + "\n"));
     text.extend(secrets.old_secret_notice().map(|notice| notice + "\n"));
     text.extend(secrets.unseen_notice().map(|notice| notice + "\n"));
     let how = if secrets.is_compromised() { "is being revoked" } else { "is shut out" };

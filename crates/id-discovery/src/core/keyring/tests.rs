@@ -427,3 +427,23 @@ fn revoked_node_stops_dialling_until_its_revocation_becomes_void() {
     assert!(pull(&mut laptop, &senior));
     assert_eq!(laptop.restrictions(&[], now).denied, [id(2)].into());
 }
+
+#[test]
+fn secret_is_announced_as_unsaved_until_a_write_covers_it() {
+    let mut node = node(1, "old");
+    let is_saved = |node: &Secrets, secret| {
+        node.announced_version(network(secret).tag()) != Some(Keyring::UNSAVED)
+    };
+    replace(&mut node, "second");
+    assert!(is_saved(&node, "old") && !is_saved(&node, "second"));
+    node.begin_save();
+    node.end_save(false);
+    assert!(!is_saved(&node, "second"));
+    node.begin_save();
+    replace(&mut node, "third");
+    node.end_save(true);
+    assert!(is_saved(&node, "second") && !is_saved(&node, "third"));
+    node.begin_save();
+    node.end_save(true);
+    assert_eq!(node.announced_version(network("third").tag()), Some(node.version()));
+}

@@ -10,7 +10,7 @@ pub(super) mod seq;
 use std::{num::NonZeroU64, time::Duration};
 
 use id_proto::{
-    GossipMessage, Leave, NetworkTag, PeerAnnouncement, Retraction, SignedAnnouncement,
+    GossipMessage, Keyring, Leave, NetworkTag, PeerAnnouncement, Retraction, SignedAnnouncement,
     SignedLeave, SignedRetraction, SignedSuspicion, Statement, Suspicion, Tags, Watchers,
     iroh_base::{PublicKey, SecretKey, TransportAddr},
     limits,
@@ -399,15 +399,23 @@ impl Membership {
         self.take_effects()
     }
 
-    /// Returns the version of this node's keyring.
+    /// Sets the keyring version before the first broadcast, and before any caller reads the table.
+    pub(crate) fn begin_with_keyring(&mut self, version: u64, now: Now) -> Vec<Effect> {
+        self.announcer.signer.keyring = Some(version);
+        self.announcer.renew(&self.table, now, &mut self.out);
+        self.take_effects()
+    }
+
+    /// Returns the keyring version that this node announces.
     pub(crate) fn keyring(&self) -> Option<u64> {
         self.announcer.signer.keyring
     }
 
-    /// Sets the announced keyring version. It is broadcast at once only if `is_news`, because peers
-    /// rate-limit each author.
+    /// Sets the announced keyring version. It is broadcast at once only if `is_news` or if it
+    /// reports a save, because peers rate-limit each author.
     pub(crate) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
-        if std::mem::replace(&mut self.announcer.signer.keyring, version) != version && is_news {
+        let before = std::mem::replace(&mut self.announcer.signer.keyring, version);
+        if before != version && (is_news || before == Some(Keyring::UNSAVED)) {
             self.announcer.schedule.on_change(now);
         }
         self.take_in(Event::Tick, now);

@@ -7,7 +7,9 @@ use std::{
 };
 
 use id_client::{AddressPolicy, Client};
-use id_proto::{Network, NetworkTag, PeerState, SignedAnnouncement, Tags, iroh_base::EndpointAddr};
+use id_proto::{
+    Keyring, Network, NetworkTag, PeerState, SignedAnnouncement, Tags, iroh_base::EndpointAddr,
+};
 use iroh::Endpoint;
 use tokio::{
     sync::{mpsc, watch},
@@ -56,6 +58,8 @@ pub(crate) struct StartOptions {
     pub(crate) former: Vec<NetworkTag>,
     /// The recipient of hints about newer keyrings.
     pub(crate) keyrings: Option<KeyringHints>,
+    /// Whether a restart would lose this network's secret.
+    pub(crate) is_unsaved: bool,
     /// Peers to join through, besides the saved ones.
     pub(crate) through: Vec<EndpointAddr>,
     /// The number of peers in the large network from which this one takes over. That network's
@@ -97,6 +101,9 @@ impl Instance {
         let facts = OwnFacts { name: config.name.clone(), blob_count: 0, addrs };
         let (mut membership, mut first) = membership(&endpoint, &config, here, &facts, clock);
         first.extend(membership.begin_with_tags(tags, clock.now()));
+        if options.is_unsaved {
+            first.extend(membership.begin_with_keyring(Keyring::UNSAVED, clock.now()));
+        }
         let evidence = Evidence::default();
         evidence.set_bootstrap(config.bootstrap.iter().map(|peer| peer.id));
         evidence.set_seeds(&options.hosts.seeds);

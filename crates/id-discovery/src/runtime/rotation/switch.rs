@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    MembershipProof, Network, NetworkTag, PeerState, SignedAnnouncement,
+    Keyring, MembershipProof, Network, NetworkTag, PeerState, SignedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey},
 };
 use tokio::{sync::watch, task::JoinSet};
@@ -23,6 +23,8 @@ use crate::{
 
 /// Delay before retrying a failed join. Origin: the timeout for leaving a network.
 const JOIN_RETRY_DELAY: Duration = Duration::from_secs(3);
+
+const UNSAVED: Option<u64> = Some(Keyring::UNSAVED);
 
 /// The peer from which a keyring came.
 #[derive(Clone, Copy)]
@@ -51,6 +53,7 @@ impl SwitchDriver {
     }
 
     pub(super) async fn run_due(&mut self) {
+        self.announce_saved().await;
         let now = self.parts.now().mono;
         match self.join_at.take_if(|at| now >= *at) {
             Some(_) => self.follow(None, false).await,
@@ -140,9 +143,10 @@ impl SwitchDriver {
                 source.map_or_else(|| self.through(network, version), |it| vec![it.addr.clone()]);
             let view = self.parts.handle.view.borrow().clone();
             let takes_over = takeover_size(&view);
+            let is_unsaved = self.announced_version(network) == UNSAVED;
             let options =
                 start_options(&self.parts.handle.lock(), through, self.parts.handle.hints.clone());
-            let options = StartOptions { takes_over, ..options };
+            let options = StartOptions { takes_over, is_unsaved, ..options };
             let Parts { host, live, .. } = &self.parts;
             if let Err(error) = live.join(host, network.clone(), options, &self.networks).await {
                 warn!(%error, "cannot join the network of another secret; retrying");
@@ -179,8 +183,23 @@ impl SwitchDriver {
             if wanted.has(network.network().tag()) {
                 network.send(Input::Tenure(Tenure::Wanted)).await;
             }
-            network.send(Input::Keyring(version, is_news)).await;
+            network.send(Input::Keyring(self.announced_version(network.network()), is_news)).await;
         }
+    }
+
+    /// Announces the secrets that were saved only after the node had entered their networks.
+    async fn announce_saved(&self) {
+        let networks = self.networks.borrow().clone();
+        for network in networks.iter().filter(|it| it.view().own.keyring() == UNSAVED) {
+            let version = self.announced_version(network.network());
+            if version != UNSAVED {
+                network.send(Input::Keyring(version, false)).await;
+            }
+        }
+    }
+
+    fn announced_version(&self, network: &Network) -> Option<u64> {
+        self.parts.handle.lock().announced_version(network.tag())
     }
 
     fn through(&self, network: &Network, version: Option<u64>) -> Vec<EndpointAddr> {
