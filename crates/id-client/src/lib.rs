@@ -45,6 +45,7 @@ mod endpoints;
 mod entry;
 mod error;
 pub mod frame;
+mod handshake;
 mod hubs;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;

@@ -19,6 +19,7 @@ use iroh::{
 use crate::{
     client::TLS_ALERTS,
     clock,
+    handshake::handshake,
     hubs::{dialable, with_hubs},
 };
 
@@ -58,11 +59,9 @@ pub(crate) async fn dial(
     alpn: &[u8],
     options: ConnectOptions,
 ) -> Result<Connection, ConnectError> {
-    let connecting = endpoint.connect_with_opts(peer, alpn, options.clone()).await?;
-    let peer = connecting.remote_id();
-    match connecting.await {
+    match handshake(endpoint, &peer, alpn, &options, |connecting| connecting).await? {
         Ok(connection) => Ok(connection),
-        Err(error) => redial(endpoint, peer, alpn, options, error).await,
+        Err(error) => redial(endpoint, peer.id, alpn, options, error).await,
     }
 }
 

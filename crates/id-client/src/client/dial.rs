@@ -7,14 +7,14 @@
 use id_proto::{MembershipProof, RpcRequest, roster::RosterId, version::META_ALPN};
 use iroh::{
     EndpointAddr,
-    endpoint::{ConnectError, ConnectOptions, Connection, RecvStream, ZeroRttStatus},
+    endpoint::{ConnectError, ConnectOptions, Connecting, Connection, RecvStream, ZeroRttStatus},
 };
 
 use super::{
     Client, Session, failure, irpc_connection::IrpcConnection, response::ResponseReader,
     session::send_over, with_deadline,
 };
-use crate::{error::AskError, misdial};
+use crate::{error::AskError, handshake::handshake, misdial};
 
 /// An established session, and the result of sending its first request.
 pub(super) struct Sent {
@@ -54,26 +54,24 @@ impl Client {
     ) -> Result<Sent, AskError> {
         let proof = self.network.prove(&self.endpoint.id(), &peer.id);
         let (id, peer) = (peer.id, crate::hubs::dialable(&self.endpoint, peer));
-        let connecting = self.endpoint.connect_with_opts(peer, META_ALPN, self.options()).await;
-        let connecting = connecting.map_err(|error| failure::of_connect(&error.into()))?;
-        let connected = match connecting.into_0rtt() {
-            Err(connecting) => connecting.await,
-            Ok(early) => {
-                let sending = send_over(IrpcConnection(early.clone()), request(proof));
-                let (response, status) = tokio::join!(sending, early.handshake_completed());
-                match status {
-                    Ok(ZeroRttStatus::Accepted(connection)) => {
-                        return Ok(Sent {
-                            session: self.session(Ok(connection), proof)?,
-                            response,
-                        });
-                    }
+        let finish = |connecting: Connecting| {
+            let request = request(proof);
+            async move {
+                let early = match connecting.into_0rtt() {
+                    Ok(early) => early,
+                    Err(connecting) => return (connecting.await, None),
+                };
+                let sending = send_over(IrpcConnection(early.clone()), request);
+                match tokio::join!(sending, early.handshake_completed()) {
+                    (response, Ok(ZeroRttStatus::Accepted(it))) => (Ok(it), Some(response)),
                     // The peer rejected the session ticket.
-                    Ok(ZeroRttStatus::Rejected(connection)) => Ok(connection),
-                    Err(error) => Err(error),
+                    (_, Ok(ZeroRttStatus::Rejected(it))) => (Ok(it), None),
+                    (_, Err(error)) => (Err(error), None),
                 }
             }
         };
+        let finished = handshake(&self.endpoint, &peer, META_ALPN, &self.options(), finish).await;
+        let (connected, response) = finished.map_err(|error| failure::of_connect(&error))?;
         let connected = match connected {
             Ok(connection) => Ok(connection),
             Err(error) => {
@@ -81,7 +79,10 @@ impl Client {
             }
         };
         let session = self.session(connected, proof)?;
-        let response = session.send_request(request(proof)).await;
+        let response = match response {
+            Some(response) => response,
+            None => session.send_request(request(proof)).await,
+        };
         Ok(Sent { session, response })
     }
 

@@ -690,3 +690,22 @@ async fn node_of_another_network_is_an_error_until_that_is_named() {
     endpoint.close().await;
     server.close().await;
 }
+
+/// iroh forgets a peer after 60 s. If the runtime was not running then, it does so during the next dial.
+#[test]
+#[ignore = "long"]
+fn synchronous_program_dials_after_a_long_pause() {
+    let background = tokio::runtime::Runtime::new().unwrap();
+    let servers = background.block_on(network(1, &[]));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let endpoint = runtime.block_on(bind(None));
+    let dial = || {
+        runtime.block_on(async { Client::new(endpoint.clone()).connect(servers[0].addr()).await })
+    };
+    drop(dial().unwrap());
+    // The connection drains, and iroh's idle timer starts.
+    runtime.block_on(async { tokio::time::sleep(SHORT_TIMEOUT).await });
+    std::thread::sleep(Duration::from_secs(61));
+    dial().unwrap();
+    runtime.block_on(endpoint.close());
+}
