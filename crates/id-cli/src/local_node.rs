@@ -1,26 +1,20 @@
-//! This machine's node: how to find it, and what its data directory says.
+//! What the commands read from the data directory of this machine's node, and their advice about it.
 
-use std::{
-    io::ErrorKind,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{io::ErrorKind, net::SocketAddr, ops::Deref, path::Path};
 
 use anyhow::Result;
-
-use id_client::id_proto::{
-    DEFAULT_TOPIC, Invitation, Network, NetworkTag, SecretState,
-    iroh_base::{EndpointAddr, PublicKey, SecretKey},
+use id_client::{
+    id_proto::{
+        DEFAULT_TOPIC, Network, NetworkTag,
+        iroh_base::{EndpointAddr, PublicKey, SecretKey},
+    },
+    local,
 };
-
 use id_node::{
     beacon,
     config::read_secret,
     data_dir::{
-        DataDirError, RuntimeFile, RuntimeFileError, SecretHistory, as_created, cli_key,
-        default_data_dir, is_locked, keyring, last_network, operator_key, pending_enrolment,
+        DataDirError, RuntimeFileError, SecretHistory, keyring, operator_key, pending_enrolment,
         roster, secret_history,
     },
     endpoint::{Relay, saved_token},
@@ -31,70 +25,22 @@ use id_node::{
 
 use crate::{clock::unix_now, exit::CliError};
 
-/// How long a starting node may take from locking its data directory to writing `node.json`.
-/// Origin: a guess; it takes milliseconds, and longer on a busy machine.
-const STARTS_WITHIN: Duration = Duration::from_secs(2);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
 /// The node on this machine, which may not be running.
 #[derive(Debug)]
-pub(crate) struct LocalNode {
-    data_dir: Option<PathBuf>,
-    runtime: Option<RuntimeFile>,
+pub(crate) struct LocalNode(local::LocalNode);
+
+impl Deref for LocalNode {
+    type Target = local::LocalNode;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }
 
 impl LocalNode {
-    /// Looks in `data_dir` if given, else in the default data directory, the services' data
-    /// directories and the service's runtime directory. If no node runs, prefers one that was set up.
+    /// Finds the node like [`local::LocalNode::find`].
     pub(crate) fn find(data_dir: Option<&Path>) -> Result<Self> {
-        let own =
-            Self::in_dir(data_dir.map(|dir| as_created(dir.to_owned())).or_else(default_data_dir))?;
-        if data_dir.is_some() || own.runs() {
-            return Ok(own);
-        }
-        let service = system_service::data_dirs()
-            .into_iter()
-            .find_map(|dir| Self::in_dir(Some(dir)).ok().filter(Self::runs));
-        let published =
-            || Self::published(&system_service::runtime_dir(), &system_service::data_dir());
-        let stopped = || {
-            let mut dirs = own.data_dir.iter().cloned().chain(system_service::data_dirs());
-            let dir = dirs.find(|dir| system_service::is_set_up(dir))?;
-            Some(Self { data_dir: Some(dir), runtime: None })
-        };
-        Ok(service.or_else(published).or_else(stopped).unwrap_or(own))
-    }
-
-    /// Reads the service's world-readable runtime file. The service manager removes it on exit.
-    fn published(runtime_dir: &Path, data_dir: &Path) -> Option<Self> {
-        let runtime = RuntimeFile::read(runtime_dir).ok()??;
-        Some(Self { data_dir: Some(data_dir.to_owned()), runtime: Some(runtime) })
-    }
-
-    /// Looks in a data directory, waiting for a node that is starting.
-    fn in_dir(data_dir: Option<PathBuf>) -> Result<Self> {
-        let deadline = Instant::now() + STARTS_WITHIN;
-        loop {
-            let local = Self::seen_in(data_dir.clone())?;
-            let is_starting = !local.runs() && data_dir.as_deref().is_some_and(is_locked);
-            if !is_starting || Instant::now() >= deadline {
-                return Ok(local);
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
-    }
-
-    fn seen_in(data_dir: Option<PathBuf>) -> Result<Self> {
-        let runtime = data_dir.as_deref().map(RuntimeFile::read).transpose().map_err(hidden)?;
-        let runtime = runtime.flatten();
-        let is_alive =
-            |dir: &Path, runtime: &RuntimeFile| is_visible(runtime.pid) || is_locked(dir);
-        let runtime = match (&data_dir, runtime) {
-            (Some(dir), Some(runtime)) => Some(runtime).filter(|runtime| is_alive(dir, runtime)),
-            _ => None,
-        };
-        Ok(Self { data_dir, runtime })
+        local::LocalNode::find(data_dir).map(Self).map_err(hidden)
     }
 
     /// Returns the node's address if it is running.
@@ -111,54 +57,11 @@ impl LocalNode {
         Ok(Some(runtime.endpoint_addr()))
     }
 
-    /// Returns the node's address if it is running, in any network.
-    pub(crate) fn addr(&self) -> Option<EndpointAddr> {
-        self.runtime.as_ref().map(RuntimeFile::endpoint_addr)
-    }
-
-    /// Returns whether the node runs in `network`, under any live secret: its runtime file may
-    /// still name the previous one.
-    fn is_in(&self, network: &Network) -> bool {
-        let Some(RuntimeFile { network_tag: noted, .. }) = &self.runtime else { return false };
-        let keyring = || self.data_dir.as_deref().and_then(|dir| keyring(dir).ok()?);
-        let knows_both = |secrets: Vec<(Network, SecretState)>| {
-            let is_live = |(it, state): &(Network, SecretState)| {
-                it.tag() == network.tag() && *state != SecretState::Removed
-            };
-            secrets.iter().any(is_live)
-                && secrets.iter().any(|(it, _)| it.tag().to_string() == *noted)
-        };
-        *noted == network.tag().to_string()
-            || keyring().and_then(|it| it.networks().ok()).is_some_and(knows_both)
-    }
-
-    /// Returns the node's current or last network, if readable.
-    pub(crate) fn network(&self) -> Option<Invitation> {
-        self.data_dir.as_deref().and_then(|dir| last_network(dir).ok()?)
-    }
-
-    /// Returns `network` with the other secrets that the node knows, and with the one in use as
-    /// primary.
+    /// Returns `network` with the other secrets that the node knows, including one that only its
+    /// settings accept.
     pub(crate) fn with_other_secrets(&self, network: Network) -> Network {
-        let keyring = self.data_dir.as_deref().and_then(|dir| keyring(dir).ok()?);
-        let Some(keyring) = keyring.filter(|it| it.topic == network.topic()) else {
-            return self.with_unsigned(network);
-        };
-        let secret = network.invitation().secret;
-        // A caller that gives a removed secret wants to see the nodes left behind.
-        let is_live = keyring
-            .secrets
-            .iter()
-            .any(|it| it.secret == secret && it.state != SecretState::Removed);
-        let all = Network::of_keyring(&keyring).ok().filter(|_| is_live);
-        self.with_unsigned(all.unwrap_or(network))
-    }
-
-    /// Adds the secrets that no keyring has: the one accepted through settings, and the replaced
-    /// ones.
-    fn with_unsigned(&self, network: Network) -> Network {
+        let network = self.with_saved_secrets(network);
         let dir = self.data_dir.as_deref().filter(|_| self.is_in(&network));
-        let network = network.formerly(dir.map(secret_history).unwrap_or_default().removed());
         let secret = dir.and_then(running_accepted_secret).and_then(|file| read_secret(&file).ok());
         let accepted = secret.and_then(|secret| Network::derive(network.topic(), &secret).ok());
         let is_new = |it: &Network| !network.tags().contains(&it.tag());
@@ -271,21 +174,11 @@ impl LocalNode {
         self.in_network(network)?.ok_or_else(|| self.missing().into())
     }
 
-    /// Returns the key that a node with an allow list admits, if readable.
-    pub(crate) fn key(&self) -> Option<SecretKey> {
-        self.data_dir.as_deref().filter(|_| self.runtime.is_some()).and_then(cli_key)
-    }
-
     /// Returns the operator key, or `None` if the node's release creates none.
     ///
     /// Fails if the key is unreadable, or readable by other users.
     pub(crate) fn operator_key(&self) -> Result<Option<SecretKey>, DataDirError> {
         self.data_dir.as_deref().map_or(Ok(None), operator_key)
-    }
-
-    /// Returns whether the node is running.
-    pub(crate) fn runs(&self) -> bool {
-        self.runtime.is_some()
     }
 
     pub(crate) fn missing(&self) -> CliError {
@@ -325,16 +218,11 @@ fn hidden(error: RuntimeFileError) -> anyhow::Error {
     }
 }
 
-/// Returns whether the process is visible in `/proc`. It may run even if not: on other platforms,
-/// or in a container.
-fn is_visible(pid: u32) -> bool {
-    Path::new("/proc").join(pid.to_string()).exists()
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
     use crate::exit::Exit;
+    use id_client::local::RuntimeFile;
 
     pub(crate) fn addr(seed: u8) -> EndpointAddr {
         SecretKey::from_bytes(&[seed; 32]).public().into()
@@ -350,18 +238,18 @@ pub(crate) mod tests {
             network_tag: Network::public().tag().to_string(),
             http: None,
         };
-        Ok(LocalNode { data_dir: None, runtime: Some(runtime) })
+        Ok(LocalNode(local::LocalNode { data_dir: None, runtime: Some(runtime) }))
     }
 
     pub(crate) fn idle() -> Result<LocalNode> {
-        Ok(LocalNode { data_dir: None, runtime: None })
+        Ok(LocalNode(local::LocalNode { data_dir: None, runtime: None }))
     }
 
     #[test]
     fn relays_default_to_local_node() {
         let dir = tempfile::tempdir().unwrap();
         let runtime =
-            RuntimeFile { pid: std::process::id(), ..running().unwrap().runtime.unwrap() };
+            RuntimeFile { pid: std::process::id(), ..running().unwrap().0.runtime.unwrap() };
         std::fs::write(dir.path().join("node.json"), runtime.to_json()).unwrap();
         let relay = |network: Network| LocalNode::find(Some(dir.path())).unwrap().relay(&network);
         assert_eq!(relay(Network::public()), None, "of a release that notes no settings");
@@ -375,9 +263,11 @@ pub(crate) mod tests {
     #[test]
     fn private_service_prevents_public_fallback() {
         let dir = tempfile::tempdir().unwrap();
-        let published = || LocalNode::published(dir.path(), &dir.path().join("unreadable"));
+        let published = || {
+            local::LocalNode::published(dir.path(), &dir.path().join("unreadable")).map(LocalNode)
+        };
         assert!(published().is_none());
-        let public = running().unwrap().runtime.unwrap();
+        let public = running().unwrap().0.runtime.unwrap();
         public.publish(dir.path()).unwrap();
         assert!(published().unwrap().hidden_network().is_none());
         assert_eq!(

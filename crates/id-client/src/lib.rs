@@ -46,7 +46,13 @@ mod entry;
 mod error;
 pub mod frame;
 mod handshake;
+#[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+#[doc(hidden)]
+pub mod hosts;
 mod hubs;
+#[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub mod local;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
 mod misdial;

@@ -14,7 +14,6 @@ pub(crate) mod interfaces;
 pub(crate) mod joins;
 pub(crate) mod knock;
 mod peer_ip;
-pub(crate) mod plain_quic;
 pub(crate) mod relay_preset;
 pub(crate) mod relays;
 pub(crate) mod resolver;
@@ -34,6 +33,7 @@ pub(crate) use self::{
     status::GossipCount,
     supervisor::{Supervisor, contain},
 };
+pub(crate) use id_client::hosts::plain_quic;
 
 use iroh::endpoint::{RecvStream, SendStream, VarInt};
 

@@ -1,26 +1,23 @@
 //! The directories of nodes that run as a service, shared by `id-node` and `id-cli`.
 
 use std::{
-    env, io,
+    io,
     path::{Path, PathBuf},
 };
 
-use crate::data_dir::{SERVICE_DIR, SERVICE_RUNTIME_DIR, is_used, pending_enrolment};
+use id_discovery::id_client::local;
 
 /// The user that may read a service's data directory.
 pub const ROOT: &str = if cfg!(windows) { "an administrator" } else { "root" };
 
-/// Homebrew's default prefixes on Apple silicon and on Intel.
-const MACOS_PREFIXES: [&str; 2] = ["/opt/homebrew", "/usr/local"];
-
 /// Returns the data directory of the system's service: the Windows service or the systemd unit.
 pub fn data_dir() -> PathBuf {
-    if cfg!(windows) { WindowsDir::Data.path() } else { SERVICE_DIR.into() }
+    local::service_dir()
 }
 
 /// Returns the directory in which the system's service publishes `node.json` for all local users.
 pub fn runtime_dir() -> PathBuf {
-    if cfg!(windows) { WindowsDir::Runtime.path() } else { SERVICE_RUNTIME_DIR.into() }
+    local::service_runtime_dir()
 }
 
 /// Returns the configuration file of the system's service.
@@ -39,7 +36,7 @@ pub fn credential_file() -> PathBuf {
 
 /// Returns whether a node has run in `dir`, or `init` or `join` was tried on it.
 pub fn is_set_up(dir: &Path) -> bool {
-    is_used(dir) || pending_enrolment(dir).is_some()
+    local::is_set_up(dir)
 }
 
 /// Returns a service's data directory that this user may not read.
@@ -50,22 +47,7 @@ pub fn hidden_data_dir() -> Option<PathBuf> {
 
 /// Returns the data directories of the system's service and of Homebrew's, in search order.
 pub fn data_dirs() -> Vec<PathBuf> {
-    // Homebrew starts programs through symbolic links, which macOS does not resolve here.
-    let program = env::current_exe().and_then(|program| program.canonicalize()).ok();
-    let defaults = if cfg!(target_os = "macos") { &MACOS_PREFIXES[..] } else { &[] };
-    let mut dirs = vec![data_dir()];
-    dirs.extend(homebrew_data_dirs(program.as_deref().filter(|_| cfg!(unix)), defaults));
-    dirs
-}
-
-/// Returns the formula's data directory below the prefix that contains `program`, and below the
-/// default prefixes. `$HOMEBREW_PREFIX` is of no use, because `sudo` and cron do not pass it on.
-fn homebrew_data_dirs(program: Option<&Path>, defaults: &[&str]) -> Vec<PathBuf> {
-    // PREFIX/Cellar/FORMULA/VERSION/bin/PROGRAM
-    let cellar = program.and_then(|it| it.ancestors().nth(4)).filter(|dir| dir.ends_with("Cellar"));
-    let own = cellar.and_then(Path::parent);
-    let others = defaults.iter().map(Path::new).filter(|prefix| Some(*prefix) != own);
-    own.into_iter().chain(others).map(|prefix| prefix.join("var/id-node")).collect()
+    local::service_dirs()
 }
 
 /// The name of the Windows service.
@@ -100,15 +82,13 @@ impl WindowsDir {
 
     /// Returns the directory's absolute path.
     pub fn path(self) -> PathBuf {
-        let program_files = env::var_os("ProgramFiles").map(PathBuf::from);
-        let program_files = program_files.filter(|dir| dir.is_absolute());
-        let root = program_files.unwrap_or_else(|| r"C:\Program Files".into()).join(WINDOWS_NAME);
+        let root = local::windows_root();
         match self {
             Self::Programs => root,
             Self::Config => root.join("config"),
-            Self::Data => root.join("data"),
+            Self::Data => root.join(local::WINDOWS_DATA),
             Self::Logs => root.join("logs"),
-            Self::Runtime => root.join("run"),
+            Self::Runtime => root.join(local::WINDOWS_RUNTIME),
         }
     }
 
@@ -138,18 +118,6 @@ impl WindowsDir {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn homebrew_prefix_of_the_program_comes_first() {
-        let dirs = |program: &str| homebrew_data_dirs(Some(Path::new(program)), &MACOS_PREFIXES);
-        let [arm, intel, custom] =
-            ["/opt/homebrew/var/id-node", "/usr/local/var/id-node", "/brew/var/id-node"]
-                .map(Path::new);
-        assert_eq!(dirs("/brew/Cellar/id/0.1.1/bin/id-cli"), [custom, arm, intel]);
-        assert_eq!(dirs("/usr/local/Cellar/id/0.1.1/bin/id-cli"), [intel, arm]);
-        assert_eq!(dirs("/Users/ash/Cellar/bin/id-cli"), [arm, intel]);
-        assert_eq!(dirs("/id-cli"), [arm, intel]);
-    }
 
     #[test]
     fn account_sid_derives_from_the_service_name() {

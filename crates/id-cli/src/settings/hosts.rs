@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use clap::{ArgMatches, FromArgMatches};
 use futures::future::join_all;
+pub(crate) use id_client::hosts::seed;
 use id_client::id_proto::{BootstrapList, Network, PeerRef, Seed, iroh_base::EndpointAddr};
 use id_node::{
     endpoint::{self, EndpointOptions},
@@ -14,12 +15,6 @@ use crate::{cli::NetworkArgs, context::CLOSE_TIMEOUT, exit::CliError, stderr};
 /// A valid node id that stands for a host until the rest of the command line is parsed.
 pub(crate) const PLACEHOLDER: &str =
     "5866666666666666666666666666666666666666666666666666666666666666@127.0.0.1:1";
-
-/// Returns the seed that a NODE argument denotes, if any.
-pub(crate) fn seed(word: &str) -> Option<Seed> {
-    let BootstrapList { peers, mut seeds, .. } = word.parse().ok()?;
-    seeds.pop().filter(|_| peers.is_empty() && seeds.is_empty())
-}
 
 /// Resolves a NODE argument of the command in `matches` to `id@ip:port`. `session` has the defaults
 /// of a REPL.

@@ -30,22 +30,18 @@
 
 #[cfg(feature = "daemon")]
 mod drained;
-mod error;
 pub(crate) mod files;
 mod hosts;
 mod hubs;
 pub(crate) mod keyring;
 mod keys;
 pub(crate) mod known;
-mod location;
-pub(crate) mod lock;
+#[cfg(unix)]
 mod modes;
 mod network;
 mod peer_cache;
 pub(crate) mod previous;
 pub(crate) mod roster;
-#[cfg(feature = "daemon")]
-mod runtime_file;
 #[cfg(feature = "daemon")]
 mod saved_settings;
 #[cfg(feature = "daemon")]
@@ -60,30 +56,30 @@ use std::{
     sync::{Mutex, PoisonError, atomic::AtomicBool},
 };
 
+pub(crate) use id_client::local::lock;
+#[doc(hidden)]
+pub use id_client::local::pending_enrolment;
+pub use id_client::local::{
+    DataDirError, SERVICE_DIR, SERVICE_RUNTIME_DIR, cli_key, is_used, keyring_file::keyring,
+    last_network, lock::is_locked,
+};
+#[cfg(feature = "daemon")]
+pub use id_client::local::{RuntimeFile, RuntimeFileError, as_created, default_data_dir};
 use id_proto::{NetworkTag, SignedAnnouncement};
 
 #[cfg(feature = "blobs")]
 pub(crate) use self::files::sync_dir;
 pub use self::hosts::hosts;
 pub use self::hubs::hubs;
-pub use self::keyring::{KeptKeyring, keyring, secret_history};
-#[cfg(feature = "daemon")]
-pub use self::location::{as_created, default_data_dir};
+pub use self::keyring::{KeptKeyring, secret_history};
+pub use self::keys::{operator_key, read_key};
 #[doc(hidden)]
-pub use self::network::{begin_enrolment, pending_enrolment};
+pub use self::network::begin_enrolment;
 use self::peer_cache::PeerCache;
 pub use self::roster::{has_roster, roster};
 #[cfg(feature = "daemon")]
-pub use self::runtime_file::{RuntimeFile, RuntimeFileError};
-#[cfg(feature = "daemon")]
 #[doc(hidden)]
 pub use self::saved_settings::SavedSettingsFile;
-pub use self::{
-    error::DataDirError,
-    keys::{cli_key, is_used, operator_key, read_key},
-    location::{SERVICE_DIR, SERVICE_RUNTIME_DIR},
-    network::last_network,
-};
 pub use crate::core::keyring::history::SecretHistory;
 
 /// A node's data directory, which keeps its identity and its peers across restarts.
@@ -275,14 +271,6 @@ impl DataDir {
             _ => Ok(()),
         }
     }
-}
-
-/// Returns whether an instance holds the directory's lock. Other files outlive a killed node.
-pub fn is_locked(data_dir: &Path) -> bool {
-    let Ok(lock) = File::open(data_dir.join("lock")) else {
-        return false;
-    };
-    matches!(lock::try_lock_shared(&lock), Err(TryLockError::WouldBlock))
 }
 
 /// Returns the text from [`DataDir::write_settings`], or `None` if it is missing or unreadable. The

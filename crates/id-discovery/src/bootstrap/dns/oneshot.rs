@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use futures::future::{join_all, select_ok};
+use futures::future::join_all;
 use id_proto::{Network, Seed, iroh_base::EndpointAddr};
 use iroh::Endpoint;
 use tokio::time::timeout;
 
 use super::{
     lookup::{Lookup, Query, Records},
-    probe::{self, ProbeError},
+    probe,
 };
 use crate::net::HostConfig;
 
@@ -27,22 +27,9 @@ pub async fn resolve_seed(
     network: &Network,
     seed: &Seed,
 ) -> Result<EndpointAddr, String> {
-    let lookup = Lookup::new(endpoint, network, &HostConfig::default());
-    let mut records = non_empty(&lookup, &Query::Host(seed.clone())).await?;
-    if let Some(peer) = records.peers.pop() {
-        return Ok(peer);
-    }
-    let identify = async |addr| {
-        let id = probe::server_key(endpoint, addr).await?;
-        if network.is_private() {
-            let secrets = std::iter::once(network).chain(network.accepted());
-            select_ok(secrets.map(|it| Box::pin(probe::authenticate(endpoint, it, id, addr))))
-                .await?;
-        }
-        Ok::<_, ProbeError>(EndpointAddr::new(id).with_ip_addr(addr))
-    };
-    let first = select_ok(records.addrs.into_iter().map(|addr| Box::pin(identify(addr)))).await;
-    first.map(|(peer, _)| peer).map_err(|error| error.to_string())
+    // Unlike a plain client's, this proof also works with nodes that predate `Authenticate`.
+    let prove = |network, id, addr| probe::authenticate(endpoint, network, id, addr);
+    id_client::hosts::resolve_seed(endpoint, network, seed, prove).await.map_err(|it| it.message)
 }
 
 /// A name or an address at which nodes of an unknown network may run.

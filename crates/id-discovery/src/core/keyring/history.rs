@@ -3,12 +3,10 @@
 //! A keyring holds only the last few secrets, and none that were changed by configuration alone.
 //! Configuration files and tickets may name a replaced secret for years, and it must stay invalid.
 
+pub(crate) use id_client::local::keyring_file::MAX_HISTORY;
 use id_proto::{Network, NetworkTag, SecretState};
 
 use super::ActiveNetworks;
-
-/// Maximum number of remembered secrets. Origin: a weekly change for twenty years.
-pub(crate) const MAX_HISTORY: usize = 1024;
 
 /// The secrets that a node has known for its network, oldest first.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]

@@ -3,10 +3,11 @@
 use std::{
     collections::HashMap,
     fs::{self, DirBuilder, File},
-    io::{self, Read, Write},
+    io::{self, Write},
     path::Path,
 };
 
+pub(super) use id_client::local::files::{parent, read_bounded, verify_checksum};
 use id_proto::{NetworkTag, SignedAnnouncement, UnverifiedAnnouncement, limits::MAX_SIGNED_LEN};
 use serde::Serialize;
 use tracing::warn;
@@ -63,48 +64,10 @@ fn give_to_owner(new: &File, path: &Path) {
 #[cfg(not(unix))]
 fn give_to_owner(_: &File, _: &Path) {}
 
-/// Opens a file for reading. A symbolic link is followed only if it belongs to root, or to the owner
-/// of its target. The directory's owner could otherwise have root read any file.
-pub(super) fn open(path: &Path) -> io::Result<File> {
-    let file = File::open(path)?;
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::MetadataExt;
-        // Inspected after the opening, so that a link cannot be swapped in between.
-        let (opened, entry) = (file.metadata()?, fs::symlink_metadata(path)?);
-        let is_trusted = match entry.is_symlink() {
-            true => [0, opened.uid()].contains(&entry.uid()),
-            false => {
-                (entry.dev(), entry.ino()) == (opened.dev(), opened.ino())
-                    || opened.uid() == fs::metadata(parent(path))?.uid()
-            }
-        };
-        if !is_trusted {
-            return Err(io::Error::other("a symbolic link to another user's file"));
-        }
-    }
-    Ok(file)
-}
-
 /// Reads a text file like [`read_bounded`]. Returns an empty text if that fails.
 pub(super) fn read_text(path: &Path, max: u64) -> String {
     let bytes = read_bounded(path, max).ok().flatten().unwrap_or_default();
     crate::store::text::decode(&bytes).unwrap_or_default()
-}
-
-/// Reads a file, and fails if it exceeds `max` bytes. Returns `None` if it is missing.
-pub(super) fn read_bounded(path: &Path, max: u64) -> io::Result<Option<Vec<u8>>> {
-    let file = match open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let mut bytes = Vec::new();
-    file.take(max + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > max {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "file too large"));
-    }
-    Ok(Some(bytes))
 }
 
 /// Replaces a file atomically and durably, with mode 0600.
@@ -174,14 +137,9 @@ pub(crate) fn sync_dir(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn parent(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
 /// Maximum number of saved peers. Origin: far more than are dialled; half a megabyte.
 pub(crate) const MAX_PEERS: usize = 1024;
 const MAX_LEN: u64 = (MAX_PEERS * (MAX_SIGNED_LEN + 2) + 64) as u64;
-const CHECKSUM_LEN: usize = 32;
 
 /// The `peers` file, after a BLAKE3 checksum: signed announcements, in postcard. Append-only.
 #[derive(Serialize)]
@@ -245,13 +203,6 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<SignedAnnouncement>> {
 fn decode_with(bytes: &[u8], verified: &Verified<'_>) -> Option<Vec<SignedAnnouncement>> {
     let originals = originals(verify_checksum(bytes)?)?.into_iter();
     Some(originals.filter_map(|original| verified.decode(original)).collect())
-}
-
-/// Returns the bytes after the checksum, if it matches.
-pub(super) fn verify_checksum(bytes: &[u8]) -> Option<&[u8]> {
-    let (checksum, body) = bytes.split_at_checked(CHECKSUM_LEN)?;
-    let checksum = <&[u8; CHECKSUM_LEN]>::try_from(checksum).ok()?;
-    (blake3::hash(body) == *checksum).then_some(body)
 }
 
 /// Splits the body into encoded announcements. serde would allocate for the untrusted count.

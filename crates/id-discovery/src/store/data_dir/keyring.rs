@@ -7,26 +7,16 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use id_proto::{
-    NetworkTag, SecretState, SignedKeyring, iroh_base::PublicKey, limits::MAX_KEYRING_LEN,
-};
+pub(super) use id_client::local::KEYRING;
+pub(crate) use id_client::local::keyring_file::MAX_TRUSTED;
+use id_client::local::keyring_file::{KeyringFile, STATES, VERSION};
+use id_proto::{NetworkTag, SignedKeyring, iroh_base::PublicKey};
 
 use super::{
     DataDir, DataDirError,
-    files::{quarantine, read_bounded, verify_checksum, with_checksum},
-    modes::refuse_loose_mode,
+    files::{quarantine, with_checksum},
 };
-use crate::core::keyring::history::{MAX_HISTORY, SecretHistory};
-
-pub(super) const KEYRING: &str = "keyring";
-/// Maximum number of trusted operators. Origin: a guess; a network has one or two.
-pub(crate) const MAX_TRUSTED: usize = 64;
-/// Length of a history entry: a network tag, and an index into [`STATES`].
-const ENTRY_LEN: usize = 17;
-const STATES: [SecretState; 3] = [SecretState::Removed, SecretState::Accepted, SecretState::Used];
-const MAX_LEN: u64 = (MAX_KEYRING_LEN + MAX_TRUSTED * 32 + MAX_HISTORY * ENTRY_LEN + 64) as u64;
-/// The format version, the first byte after the checksum.
-const VERSION: u8 = 0;
+use crate::core::keyring::history::SecretHistory;
 
 /// The persistent state of secret rotation.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -92,32 +82,22 @@ impl DataDir {
     }
 }
 
-/// Reads the keyring in `data_dir`. Returns `None` if the secret was never rotated.
-///
-/// # Errors
-///
-/// Fails if the file is unreadable, corrupt, or accessible to other users.
-pub fn keyring(data_dir: &Path) -> Result<Option<SignedKeyring>, DataDirError> {
-    let path = data_dir.join(KEYRING);
-    let kept = read(&path).map_err(DataDirError::io(&path))?;
-    if kept.keyring.is_some() {
-        refuse_loose_mode(&path)?;
-    }
-    Ok(kept.keyring)
-}
-
 /// Reads the secret history in `data_dir`. Returns an empty one if the file is unreadable.
 pub fn secret_history(data_dir: &Path) -> SecretHistory {
     read(&data_dir.join(KEYRING)).unwrap_or_default().history
 }
 
 fn read(path: &Path) -> io::Result<KeptKeyring> {
-    match read_bounded(path, MAX_LEN)? {
-        None => Ok(KeptKeyring::default()),
-        Some(bytes) => decode(&bytes).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidData, "invalid checksum or content")
-        }),
-    }
+    KeyringFile::read(path).map(kept)
+}
+
+#[cfg(any(test, feature = "test-util"))]
+pub(crate) fn decode(bytes: &[u8]) -> Option<KeptKeyring> {
+    KeyringFile::decode(bytes).map(kept)
+}
+
+fn kept(KeyringFile { keyring, trusted, network, history }: KeyringFile) -> KeptKeyring {
+    KeptKeyring { keyring, trusted, network, history: SecretHistory(history) }
 }
 
 pub(crate) fn encode(kept: &KeptKeyring) -> Vec<u8> {
@@ -135,43 +115,9 @@ pub(crate) fn encode(kept: &KeptKeyring) -> Vec<u8> {
     with_checksum(&body)
 }
 
-pub(crate) fn decode(bytes: &[u8]) -> Option<KeptKeyring> {
-    let body = verify_checksum(bytes)?;
-    let (item, rest) = postcard::take_from_bytes::<(u8, &[u8], &[u8])>(body).ok()?;
-    let (version, trusted, keyring) = item;
-    let (trusted, remainder) = trusted.as_chunks::<32>();
-    if version != VERSION || !remainder.is_empty() || trusted.len() > MAX_TRUSTED {
-        return None;
-    }
-    let (network, history) = match rest.split_first_chunk() {
-        Some((tag, history)) => (Some(NetworkTag(*tag)), history),
-        None => (None, rest),
-    };
-    Some(KeptKeyring {
-        keyring: match keyring.is_empty() {
-            true => None,
-            false => Some(SignedKeyring::decode(keyring).ok()?),
-        },
-        trusted: trusted.iter().map(|id| PublicKey::from_bytes(id).ok()).collect::<Option<_>>()?,
-        network,
-        history: decode_history(history)?,
-    })
-}
-
-fn decode_history(bytes: &[u8]) -> Option<SecretHistory> {
-    let (entries, remainder) = bytes.as_chunks::<ENTRY_LEN>();
-    if !remainder.is_empty() || entries.len() > MAX_HISTORY {
-        return None;
-    }
-    let entry = |&[tag @ .., state]: &[u8; ENTRY_LEN]| {
-        Some((NetworkTag(tag), *STATES.get(usize::from(state))?))
-    };
-    entries.iter().map(entry).collect::<Option<_>>().map(SecretHistory)
-}
-
 #[cfg(test)]
 mod tests {
-    use id_proto::{Keyring, KeyringSecret, iroh_base::SecretKey};
+    use id_proto::{Keyring, KeyringSecret, SecretState, iroh_base::SecretKey};
 
     use super::*;
 

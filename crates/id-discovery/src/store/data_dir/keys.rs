@@ -1,12 +1,11 @@
 //! The key files: the node's identity, and the keys of local programs.
 
-use std::{fs, io, path::Path};
+use std::{fs, path::Path};
 
+use id_client::local::{CLI_KEY, is_used, load_key};
 use id_proto::iroh_base::SecretKey;
 
-use super::{DataDir, DataDirError, files, modes::refuse_loose_mode};
-
-pub(super) const CLI_KEY: &str = "cli-key";
+use super::{DataDir, DataDirError, files};
 
 pub(super) const OPERATOR_KEY: &str = "operator-key";
 
@@ -61,17 +60,6 @@ impl DataDir {
     }
 }
 
-/// Returns whether a node has ever run in `data_dir`.
-pub fn is_used(data_dir: &Path) -> bool {
-    data_dir.join("identity").exists()
-}
-
-/// Reads the key of [`DataDir::make_cli_key`] from a directory that may belong to another user.
-/// Returns `None` if it is missing or unreadable.
-pub fn cli_key(data_dir: &Path) -> Option<SecretKey> {
-    load_key(&data_dir.join(CLI_KEY)).ok().flatten()
-}
-
 /// Reads the key of [`DataDir::make_operator_key`] from a directory that may belong to another
 /// user. Returns `None` if it is missing.
 ///
@@ -98,19 +86,6 @@ fn load_or_create(path: &Path) -> Result<SecretKey, DataDirError> {
     }
 }
 
-fn load_key(path: &Path) -> Result<Option<SecretKey>, DataDirError> {
-    let bytes = match files::read_bounded(path, 66) {
-        Ok(Some(bytes)) => bytes,
-        Ok(None) => return Ok(None),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            return Err(DataDirError::CorruptIdentity(path.to_owned()));
-        }
-        Err(error) => return Err(DataDirError::io(path)(error)),
-    };
-    refuse_loose_mode(path)?;
-    parse(&bytes).map(Some).ok_or_else(|| DataDirError::CorruptIdentity(path.to_owned()))
-}
-
 fn create(path: &Path) -> Result<SecretKey, DataDirError> {
     let key = SecretKey::generate();
     let mut text = hex(&key.to_bytes());
@@ -121,16 +96,4 @@ fn create(path: &Path) -> Result<SecretKey, DataDirError> {
 
 pub(super) fn hex(bytes: &[u8; 32]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-pub(super) fn parse(text: &[u8]) -> Option<SecretKey> {
-    let text = std::str::from_utf8(text).ok()?.trim_end();
-    if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut key = [0; 32];
-    for (i, byte) in key.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * i..2 * i + 2], 16).ok()?;
-    }
-    Some(SecretKey::from_bytes(&key))
 }

@@ -6,7 +6,6 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use id_client::crypto_provider;
 use id_proto::{
     iroh_base::{PublicKey, SecretKey, Signature},
     version::META_ALPN,
@@ -23,13 +22,15 @@ use rustls::{
     sign::{CertifiedKey, public_key_to_spki},
 };
 
+use crate::crypto_provider;
+
 /// The bytes before the seed in the PKCS #8 form of an Ed25519 key. Origin: RFC 8410, 10.3.
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 /// Maximum number of unread bytes per connection. Origin: a guess; all responses are short.
 const RECEIVE_WINDOW: u32 = 64 * 1024;
 
 /// The additional ALPN of a handshake that only reads the key. A busy node refuses these first.
-pub(crate) const KEY_ALPN: &[u8] = b"id/key";
+pub const KEY_ALPN: &[u8] = b"id/key";
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -44,14 +45,15 @@ pub async fn responds_at(endpoint: &Endpoint, peer: PublicKey, addr: SocketAddr)
 }
 
 /// A socket for connections to one address. It closes with the last of them.
-pub(crate) struct PlainQuic {
+#[derive(Debug)]
+pub struct PlainQuic {
     socket: noq::Endpoint,
     server: SocketAddr,
 }
 
 impl PlainQuic {
     /// Binds a socket on the IP address of `endpoint`.
-    pub(crate) fn bind(endpoint: &Endpoint, server: SocketAddr) -> Result<Self, Error> {
+    pub fn bind(endpoint: &Endpoint, server: SocketAddr) -> Result<Self, Error> {
         let local =
             endpoint.bound_sockets().into_iter().find(|it| it.is_ipv4() == server.is_ipv4());
         let mut local = local.ok_or("no socket of this IP version")?;
@@ -60,7 +62,7 @@ impl PlainQuic {
     }
 
     /// Returns the key that the server claims, and aborts the handshake.
-    pub(crate) async fn server_key(&self) -> Result<Option<PublicKey>, Error> {
+    pub async fn server_key(&self) -> Result<Option<PublicKey>, Error> {
         let verifier = Arc::new(Verifier::default());
         // The error is dropped, because it may contain text from the server.
         let _ = self.start(&SecretKey::generate(), verifier.clone())?.await;
@@ -68,11 +70,7 @@ impl PlainQuic {
     }
 
     /// Connects to the request service of `peer`, under `key`.
-    pub(crate) fn connect(
-        &self,
-        key: &SecretKey,
-        peer: PublicKey,
-    ) -> Result<noq::Connecting, Error> {
+    pub fn connect(&self, key: &SecretKey, peer: PublicKey) -> Result<noq::Connecting, Error> {
         self.start(key, Arc::new(Verifier { expected: Some(peer), ..Verifier::default() }))
     }
 

@@ -1,7 +1,8 @@
 //! `node.json`: the running instance's addresses, for programs on the same machine.
 
 use std::{
-    io,
+    fs::{self, File},
+    io::{self, Write},
     net::SocketAddr,
     path::{Path, PathBuf},
 };
@@ -56,7 +57,9 @@ pub enum RuntimeFileError {
 }
 
 impl RuntimeFile {
-    pub(super) const NAME: &str = "node.json";
+    /// The file's name.
+    #[doc(hidden)]
+    pub const NAME: &str = "node.json";
 
     /// Reads the file in `data_dir`. Returns `None` if it is missing, which means that no node
     /// runs.
@@ -92,11 +95,15 @@ impl RuntimeFile {
 
     /// Writes the file into `dir`, readable by all local users. It contains no secret.
     pub fn publish(&self, dir: &Path) -> io::Result<()> {
-        let path = dir.join(Self::NAME);
-        files::write_atomic(&path, &self.to_json())?;
+        let (path, unfinished) = (dir.join(Self::NAME), dir.join("node.json.unfinished"));
+        // An earlier run may have left it. Creating it anew follows no symbolic link.
+        let _ = fs::remove_file(&unfinished);
+        let mut file = File::create_new(&unfinished)?;
         #[cfg(unix)]
-        std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
-        Ok(())
+        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
+        file.write_all(&self.to_json())?;
+        drop(file);
+        fs::rename(unfinished, path)
     }
 
     /// Returns the file's content.

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// An error from opening or using a [`DataDir`](super::DataDir). The affected file is left unchanged.
+/// An error from opening or using a data directory. The affected file is left unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
@@ -49,7 +49,9 @@ pub enum DataDirError {
 }
 
 impl DataDirError {
-    pub(super) fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
+    /// Returns a function that adds `path` to an I/O error.
+    #[doc(hidden)]
+    pub fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |why| Self::Io { path: path.to_owned(), why }
     }
 }

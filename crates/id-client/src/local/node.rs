@@ -1,0 +1,147 @@
+//! The search for this machine's node.
+
+use std::{
+    path::{Path, PathBuf},
+    thread,
+    time::{Duration, Instant},
+};
+
+use id_proto::{
+    Invitation, Network, SecretState,
+    iroh_base::{EndpointAddr, SecretKey},
+};
+
+use super::{
+    KEYRING, RuntimeFile, RuntimeFileError, as_created, cli_key, default_data_dir, is_set_up,
+    keyring_file::{KeyringFile, keyring},
+    last_network,
+    lock::is_locked,
+    service_dir, service_dirs, service_runtime_dir,
+};
+
+/// How long a starting node may take from locking its data directory to writing `node.json`.
+/// Origin: a guess; it takes milliseconds, and longer on a busy machine.
+const STARTS_WITHIN: Duration = Duration::from_secs(2);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The node on this machine, which may not be running.
+#[derive(Debug)]
+pub struct LocalNode {
+    /// Its data directory, which this user may be unable to read.
+    pub data_dir: Option<PathBuf>,
+    /// Its `node.json`, if it runs.
+    pub runtime: Option<RuntimeFile>,
+}
+
+impl LocalNode {
+    /// Looks in `data_dir` if given, else in the default data directory, the services' data
+    /// directories and the service's runtime directory. If no node runs, prefers one that was set up.
+    /// Blocks while a node is starting.
+    pub fn find(data_dir: Option<&Path>) -> Result<Self, RuntimeFileError> {
+        let own =
+            Self::in_dir(data_dir.map(|dir| as_created(dir.to_owned())).or_else(default_data_dir))?;
+        if data_dir.is_some() || own.runs() {
+            return Ok(own);
+        }
+        let service = service_dirs()
+            .into_iter()
+            .find_map(|dir| Self::in_dir(Some(dir)).ok().filter(Self::runs));
+        let published = || Self::published(&service_runtime_dir(), &service_dir());
+        let stopped = || {
+            let dir =
+                own.data_dir.iter().cloned().chain(service_dirs()).find(|it| is_set_up(it))?;
+            Some(Self { data_dir: Some(dir), runtime: None })
+        };
+        Ok(service.or_else(published).or_else(stopped).unwrap_or(own))
+    }
+
+    /// Reads the service's world-readable runtime file. The service manager removes it on exit.
+    pub fn published(runtime_dir: &Path, data_dir: &Path) -> Option<Self> {
+        let runtime = RuntimeFile::read(runtime_dir).ok()??;
+        Some(Self { data_dir: Some(data_dir.to_owned()), runtime: Some(runtime) })
+    }
+
+    /// Looks in a data directory, waiting for a node that is starting.
+    fn in_dir(data_dir: Option<PathBuf>) -> Result<Self, RuntimeFileError> {
+        let deadline = Instant::now() + STARTS_WITHIN;
+        loop {
+            let local = Self::seen_in(data_dir.clone())?;
+            let is_starting = !local.runs() && data_dir.as_deref().is_some_and(is_locked);
+            if !is_starting || Instant::now() >= deadline {
+                return Ok(local);
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn seen_in(data_dir: Option<PathBuf>) -> Result<Self, RuntimeFileError> {
+        let Some(dir) = &data_dir else { return Ok(Self { data_dir, runtime: None }) };
+        let runtime = RuntimeFile::read(dir)?.filter(|it| is_visible(it.pid) || is_locked(dir));
+        Ok(Self { data_dir, runtime })
+    }
+
+    /// Returns whether the node is running.
+    pub fn runs(&self) -> bool {
+        self.runtime.is_some()
+    }
+
+    /// Returns the node's address if it is running, in any network.
+    pub fn addr(&self) -> Option<EndpointAddr> {
+        self.runtime.as_ref().map(RuntimeFile::endpoint_addr)
+    }
+
+    /// Returns whether the node runs in `network`, under any live secret: its runtime file may
+    /// still name the previous one.
+    pub fn is_in(&self, network: &Network) -> bool {
+        let Some(RuntimeFile { network_tag: noted, .. }) = &self.runtime else { return false };
+        let keyring = || self.data_dir.as_deref().and_then(|dir| keyring(dir).ok()?);
+        let knows_both = |secrets: Vec<(Network, SecretState)>| {
+            let is_live = |(it, state): &(Network, SecretState)| {
+                it.tag() == network.tag() && *state != SecretState::Removed
+            };
+            secrets.iter().any(is_live)
+                && secrets.iter().any(|(it, _)| it.tag().to_string() == *noted)
+        };
+        *noted == network.tag().to_string()
+            || keyring().and_then(|it| it.networks().ok()).is_some_and(knows_both)
+    }
+
+    /// Returns the node's current or last network, if readable.
+    pub fn network(&self) -> Option<Invitation> {
+        self.data_dir.as_deref().and_then(|dir| last_network(dir).ok()?)
+    }
+
+    /// Returns the key that a node with an allow list admits, if readable.
+    pub fn key(&self) -> Option<SecretKey> {
+        self.data_dir.as_deref().filter(|_| self.runtime.is_some()).and_then(cli_key)
+    }
+
+    /// Returns `network` with the other secrets in the node's keyring, and with the one in use as
+    /// primary. The tags of replaced secrets are added too, since gone peers still have them.
+    pub fn with_saved_secrets(&self, network: Network) -> Network {
+        let Some(dir) = &self.data_dir else { return network };
+        let secret = network.invitation().secret;
+        // A caller that gives a removed secret wants to see the nodes left behind.
+        let keyring = keyring(dir).ok().flatten().filter(|it| {
+            it.topic == network.topic()
+                && it
+                    .secrets
+                    .iter()
+                    .any(|it| it.secret == secret && it.state != SecretState::Removed)
+        });
+        let network = keyring.and_then(|it| Network::of_keyring(&it).ok()).unwrap_or(network);
+        if !self.is_in(&network) {
+            return network;
+        }
+        let history = KeyringFile::read(&dir.join(KEYRING)).unwrap_or_default().history;
+        network
+            .formerly(history.into_iter().filter(|it| it.1 == SecretState::Removed).map(|it| it.0))
+    }
+}
+
+/// Returns whether the process is visible in `/proc`. It may run even if not: on other platforms,
+/// or in a container.
+fn is_visible(pid: u32) -> bool {
+    Path::new("/proc").join(pid.to_string()).exists()
+}
