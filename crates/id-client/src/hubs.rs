@@ -4,6 +4,7 @@
 //! the peer's own addresses, and iroh then looks for a direct path. Nothing has to be announced when a
 //! hub fails, and no announcement can name a relay.
 
+mod groups;
 mod head_start;
 mod lookup;
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
@@ -12,6 +13,7 @@ pub(crate) mod mux;
 #[path = "hubs/no_mux.rs"]
 mod mux;
 mod outer_addr;
+mod preset;
 
 use std::{
     collections::BTreeMap,
@@ -22,41 +24,46 @@ use std::{
 
 use futures::{TryStreamExt, future::join_all};
 use id_proto::{
-    Network,
     hub::{self, Hub, MAX_HUBS},
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
-use iroh::{
-    Endpoint, NetReportConfig, RelayMap, RelayMode,
-    endpoint::{
-        AfterHandshakeOutcome, Builder, Connection, EndpointHooks, PortmapperConfig,
-        WeakConnectionHandle, presets::Preset,
-    },
-};
+use iroh::{Endpoint, endpoint::WeakConnectionHandle};
 use n0_future::time::timeout;
-use tracing::debug;
 
 pub(crate) use self::lookup::{name_hubs, with_hubs};
-use self::{head_start::HeadStarts, lookup::LookupBuilder, mux::Proxy};
+use self::{
+    groups::{Groups, Lease},
+    head_start::HeadStarts,
+};
 pub use self::{
     head_start::{connect_direct_first, subnet, with_head_start},
     lookup::Uplinks,
 };
-use crate::{AddressPolicy, Client, Depth, Limits, PathKind, Route, quic::crypto_provider};
+use crate::{AddressPolicy, Client, Depth, Limits, PathKind, Route};
 
 /// Timeout for finding the hubs before a crawl. Origin: two requests, each with a retransmission.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The hubs through which an endpoint reaches members behind NAT. Clones share their state.
 ///
-/// `&Hubs` is a preset for iroh's endpoint builder. Such an endpoint has no other relay, no lookup
-/// service and no port mapping; its DNS resolver stays as it is. A node of `id-discovery` on that endpoint
-/// finds the hubs and keeps them current. Dial peers by id: iroh contacts any relay in an address.
+/// `&Hubs` is a preset for iroh's endpoint builder. It replaces the relays and turns port mapping off;
+/// the DNS resolver and any lookup services stay. Each network of `id-discovery` on that endpoint finds
+/// its hubs and keeps them current, and each [`Target`](crate::Target) adds those of its ticket. Dial
+/// peers by id: iroh contacts any relay in an address.
+///
+/// iroh sees all hubs as one relay, `http://hubs.invalid/`, which is kept from lookup services. That
+/// relay stays connected when the hubs fail, and does not exist before one is known. So do not await
+/// `Endpoint::online`: a `Target` needs no wait, and a node has `Discovery::joined`.
 ///
 /// The preset also sets the endpoint's HTTP proxy, to a port on loopback from which it serves the
-/// hubs. With another proxy the hubs still work, but a failed one can then block the others.
+/// hubs. If you set another proxy after it, the hubs still work, but a failed one can block the others.
+/// A warning (`preset_conflict`) names a relay, proxy or address filter that conflicts with the preset.
 #[derive(Debug, Clone, Default)]
-pub struct Hubs(Arc<Mutex<State>>);
+pub struct Hubs {
+    state: Arc<Mutex<State>>,
+    /// The network whose hubs this handle reads and sets, unless it is the preset itself.
+    lease: Option<Arc<Lease>>,
+}
 
 /// The result of an endpoint's last dial of a hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,13 +76,13 @@ pub enum Login {
     Refused,
     /// No hub has responded at the address.
     Failed,
+    /// The hub would relay, but iroh is not connected to the multiplexer.
+    Detached,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    hubs: Vec<Hub>,
-    /// The network whose secret the tokens prove.
-    network: Option<Network>,
+    groups: Groups,
     /// A node that is never dialled through a hub.
     local: Option<PublicKey>,
     connections: Vec<WeakConnectionHandle>,
@@ -85,24 +92,6 @@ struct State {
 }
 
 impl Hubs {
-    /// Returns the hubs in use.
-    pub fn list(&self) -> Vec<Hub> {
-        self.lock().hubs.clone()
-    }
-
-    /// Replaces the hubs and their network. An endpoint adopts them with its next dial.
-    #[doc(hidden)]
-    pub fn set(&self, network: &Network, hubs: impl IntoIterator<Item = Hub>) {
-        let mut distinct: Vec<Hub> = Vec::new();
-        for hub in hubs {
-            if distinct.len() < MAX_HUBS && distinct.iter().all(|it| it.id != hub.id) {
-                distinct.push(hub);
-            }
-        }
-        let mut state = self.lock();
-        (state.hubs, state.network) = (distinct, Some(network.clone()));
-    }
-
     /// Names this machine's node, which needs no hub.
     #[doc(hidden)]
     pub fn set_local(&self, node: PublicKey) {
@@ -113,7 +102,7 @@ impl Hubs {
     /// known. A hub is used only at an address where it has proved its key.
     #[doc(hidden)]
     pub async fn discover(&self, endpoint: &Endpoint, seeds: &[EndpointAddr], limits: &Limits) {
-        let has_global = self.list().iter().any(|hub| AddressPolicy::is_global(hub.addr.ip()));
+        let has_global = self.own().iter().any(|hub| AddressPolicy::is_global(hub.addr.ip()));
         let is_shallow = limits.max_depth == Depth::Hops(0);
         let is_local = seeds.first().map(|it| it.id) == self.lock().local;
         if !(has_global || is_shallow || is_local) {
@@ -123,7 +112,7 @@ impl Hubs {
     }
 
     async fn add_listed(&self, endpoint: &Endpoint, seeds: &[EndpointAddr]) {
-        let network = self.lock().network.clone();
+        let network = self.network();
         let Some((network, seed)) = network.zip(seeds.first().cloned()) else { return };
         let policy = AddressPolicy::of_crawl(&network, &endpoint.addr(), seeds);
         let client = Client::new(endpoint.clone()).with_network(network.clone());
@@ -135,7 +124,7 @@ impl Hubs {
             let session = client.connect(policy.select(addr)).await.ok()?;
             let hub =
                 Hub { id: session.remote_id(), addr: session.paths().iter().find_map(socket_of)? };
-            self.set(&network, [hub].into_iter().chain(self.list()));
+            self.set(&network, [hub].into_iter().chain(self.own()));
             Some(())
         });
         join_all(dials).await;
@@ -164,13 +153,8 @@ impl Hubs {
         routes
     }
 
-    /// Returns the token by which the endpoint `me` proves the secret.
-    fn token(&self, me: &PublicKey) -> Option<String> {
-        self.lock().network.as_ref().map(|network| hub::token(network, me))
-    }
-
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -181,43 +165,6 @@ pub(crate) fn dialable(endpoint: &Endpoint, mut peer: EndpointAddr) -> EndpointA
         peer.addrs.retain(|it| !matches!(it, TransportAddr::Relay(_)));
     }
     hub::without_hubs(peer)
-}
-
-impl Preset for &Hubs {
-    fn apply(self, builder: Builder) -> Builder {
-        let (relays, mut probes) = (RelayMap::empty(), NetReportConfig::default());
-        // That check would contact port 80.
-        probes.captive_portal_check = false;
-        let proxy =
-            Proxy::bind().inspect_err(|error| debug!(%error, "cannot listen on loopback")).ok();
-        proxy
-            .iter()
-            .fold(builder, |builder, it| it.apply(builder))
-            .relay_mode(RelayMode::Custom(relays.clone()))
-            .net_report_config(probes)
-            .portmapper_config(PortmapperConfig::Disabled)
-            .address_lookup(LookupBuilder { hubs: self.clone(), relays, proxy })
-            .hooks(ConnectionTracker(self.clone()))
-            .crypto_provider(crypto_provider())
-    }
-}
-
-/// Records the open connections, without keeping them open.
-#[derive(Debug)]
-struct ConnectionTracker(Hubs);
-
-impl EndpointHooks for ConnectionTracker {
-    async fn after_handshake(&self, connection: &Connection) -> AfterHandshakeOutcome {
-        let connections = &mut self.0.lock().connections;
-        // A handle keeps its connection's allocation. Pruning when full costs a constant on average.
-        if connections.len() == connections.capacity() {
-            connections.retain(|it| it.upgrade().is_some_and(|it| it.close_reason().is_none()));
-            connections.shrink_to(2 * connections.len());
-            connections.reserve(connections.len());
-        }
-        connections.push(connection.weak_handle());
-        AfterHandshakeOutcome::Accept
-    }
 }
 
 fn socket_of(addr: &TransportAddr) -> Option<SocketAddr> {

@@ -171,7 +171,7 @@ impl Plan {
             .access(self.access.clone())
             .operators(self.operators.clone())
             .configure(|config| config.bootstrap_dns.clone_from(&self.dns));
-        let builder = builder.uses_system_dns();
+        let builder = builder.uses_system_dns().without_preset_advice();
         let builder = if settings.observer { builder.observer() } else { builder };
         let builder = settings.name.iter().fold(builder, Builder::name);
         let builder = settings.mdns.into_iter().fold(builder, Builder::mdns);

@@ -177,6 +177,7 @@ impl Node {
         let data_dir = config.data_dir.clone();
         let builder = Discovery::builder(endpoint, config.network.clone())
             .configure(|defaults| *defaults = config)
+            .without_preset_advice()
             .secrets(secrets)
             .tags(tags.iter())
             .seeds(hosts.seeds.into_iter().take(MAX_SEEDS))

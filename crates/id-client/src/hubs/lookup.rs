@@ -1,8 +1,9 @@
 //! The address lookup that locates every peer at the hubs, and the endpoint's relays that serve them.
 
 use std::{
-    ptr,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    fmt, ptr,
+    sync::{Arc, LazyLock, Mutex, MutexGuard, Once, PoisonError},
+    time::Duration,
 };
 
 use futures::{StreamExt, future::ready, stream};
@@ -11,7 +12,7 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
 };
 use iroh::{
-    Endpoint, RelayConfig, RelayMap,
+    Endpoint, RelayConfig, RelayMap, Watcher,
     address_lookup::{
         AddressLookup, AddressLookupBuilder, AddressLookupBuilderError, EndpointData, EndpointInfo,
         Error, Item,
@@ -23,7 +24,12 @@ use tokio::sync::watch;
 use super::{
     Hubs, Login,
     mux::{Mux, Proxy},
+    preset::{has_relay, is_hub_addr, warn_of},
 };
+use crate::clock::{Instant, sleep_until};
+
+/// How long iroh may take to connect to the multiplexer. Origin: its timeout for a relay connection.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The URL of every endpoint's multiplexer.
 static ALL_HUBS: LazyLock<RelayUrl> =
@@ -55,7 +61,11 @@ struct Locator {
 
 /// Keeps its locator in [`BOUND`].
 #[derive(Debug)]
-struct Lookup(Locator);
+struct Lookup {
+    locator: Locator,
+    _proxy: Option<Arc<Mux>>,
+    leak_warning: Once,
+}
 
 impl AddressLookupBuilder for LookupBuilder {
     fn into_address_lookup(
@@ -63,19 +73,28 @@ impl AddressLookupBuilder for LookupBuilder {
         endpoint: &Endpoint,
     ) -> Result<impl AddressLookup, AddressLookupBuilderError> {
         let Self { hubs, relays, proxy } = self;
+        let settings = format!("{endpoint:?}");
+        if has_relay(&settings) {
+            warn_of("can displace the relays that were set after it: use either relays or hubs");
+        }
+        let is_proxy = proxy.as_ref().is_some_and(|it| it.is_named_in(&settings));
         let start = |proxy| Mux::start(proxy, endpoint.secret_key().clone(), hubs.clone());
-        let mux = proxy.filter(|it| !it.is_replaced_in(endpoint)).map(start).transpose();
-        let mux = mux.map_err(|error| AddressLookupBuilderError::from_err("hubs", error))?;
+        let started = proxy.map(start).transpose();
+        let started =
+            started.map_err(|error| AddressLookupBuilderError::from_err("hubs", error))?;
+        // Without proof that iroh uses the proxy, it gets the hubs' own URLs. These work through any
+        // proxy, including this one.
+        let mux = started.clone().filter(|_| is_proxy);
         let locator = Locator { hubs, relays, mark: mark(endpoint), mux };
         bound().push(locator.clone());
-        Ok(Lookup(locator))
+        Ok(Lookup { locator, _proxy: started, leak_warning: Once::new() })
     }
 }
 
 impl Drop for Lookup {
     fn drop(&mut self) {
         let mut bound = bound();
-        let first = bound.iter().position(|it| it.mark == self.0.mark);
+        let first = bound.iter().position(|it| it.mark == self.locator.mark);
         first.map(|at| bound.remove(at));
     }
 }
@@ -117,18 +136,28 @@ impl Locator {
                 .map(|_| RelayConfig::new(ALL_HUBS.clone(), None).into())
                 .collect();
         }
-        let token = self.hubs.token(&self.mark.0).unwrap_or_default();
+        let token = |hub: &Hub| self.hubs.token(&hub.id, &self.mark.0);
         hubs.iter()
-            .map(|it| RelayConfig::new(it.url(), None).with_auth_token(&token).into())
+            .map(|it| RelayConfig::new(it.url(), None).with_auth_token(token(it)).into())
             .collect()
     }
 }
 
 impl AddressLookup for Lookup {
+    fn publish(&self, data: &EndpointData) {
+        if data.addrs().any(is_hub_addr) {
+            self.leak_warning.call_once(|| {
+                warn_of(
+                    "needs an address filter that drops `http://hubs.invalid/`: add that to yours",
+                );
+            });
+        }
+    }
+
     fn resolve(&self, peer: PublicKey) -> Option<BoxStream<Result<Item, Error>>> {
-        let urls = Some(self.0.locate(&peer)).filter(|it| !it.is_empty())?;
+        let urls = Some(self.locator.locate(&peer)).filter(|it| !it.is_empty())?;
         let item = Item::new(EndpointInfo::from_parts(peer, EndpointData::new(urls)), "hubs", None);
-        let head_start = self.0.hubs.lock().head_starts.of(&peer);
+        let head_start = self.locator.hubs.lock().head_starts.of(&peer);
         let released = async move {
             if let Some(mut is_needed) = head_start {
                 is_needed.wait_for(|it| *it).await.ok()?;
@@ -167,16 +196,41 @@ impl Hubs {
     pub fn of(endpoint: &Endpoint) -> Option<Self> {
         Locator::of(endpoint).map(|it| it.hubs)
     }
+
+    /// Has `endpoint` log in at the current hubs, and at no others, without waiting for a lookup.
+    #[doc(hidden)]
+    pub fn log_in(endpoint: &Endpoint) {
+        Locator::of(endpoint).inspect(|it| _ = it.connect());
+    }
+
+    /// Returns whether one of this handle's hubs has refused `endpoint`, and none relays for it.
+    pub(crate) fn refuse(&self, endpoint: &Endpoint) -> bool {
+        let (own, mux) = (self.own(), Locator::of(endpoint).and_then(|it| it.mux));
+        let mut logins = mux.map(|it| it.logins()).unwrap_or_default();
+        logins.retain(|(hub, _)| own.iter().any(|it| it.id == hub.id));
+        let has = |login| logins.iter().any(|it| it.1 == login);
+        has(Login::Refused) && !has(Login::Active)
+    }
 }
 
 /// The connections of one endpoint to its hubs.
-#[derive(Debug)]
 pub struct Uplinks {
     endpoint: Endpoint,
     locator: Locator,
     changes: Option<watch::Receiver<()>>,
     /// The relays that iroh was last told of. Each change makes it probe the network again.
     inserted: Vec<Arc<RelayConfig>>,
+    /// Whether the multiplexer is iroh's home relay, and connected.
+    attachments: BoxStream<bool>,
+    attachment: Login,
+    /// When a pending attachment counts as failed.
+    deadline: Instant,
+}
+
+impl fmt::Debug for Uplinks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Uplinks").field("locator", &self.locator).finish_non_exhaustive()
+    }
 }
 
 impl Uplinks {
@@ -184,7 +238,18 @@ impl Uplinks {
     pub fn of(endpoint: &Endpoint) -> Option<Self> {
         let locator = Locator::of(endpoint)?;
         let changes = locator.mux.as_ref().map(|it| it.login_changes());
-        Some(Self { endpoint: endpoint.clone(), locator, changes, inserted: Vec::new() })
+        let statuses = endpoint.home_relay_status().stream();
+        let attachments =
+            statuses.map(|all| all.iter().any(|it| *it.url() == *ALL_HUBS && it.is_connected()));
+        Some(Self {
+            endpoint: endpoint.clone(),
+            locator,
+            changes,
+            inserted: Vec::new(),
+            attachments: Box::pin(attachments.fuse()),
+            attachment: Login::Pending,
+            deadline: Instant::now(),
+        })
     }
 
     /// Connects to the current hubs, and to no others, so that peers can dial the endpoint.
@@ -199,6 +264,9 @@ impl Uplinks {
         for config in configs.iter().filter(|it| !self.inserted.contains(it)) {
             self.endpoint.insert_relay(config.url.clone(), config.clone()).await;
         }
+        if self.inserted.is_empty() && self.attachment != Login::Active {
+            (self.attachment, self.deadline) = (Login::Pending, Instant::now() + ATTACH_TIMEOUT);
+        }
         self.inserted = configs;
     }
 
@@ -212,12 +280,28 @@ impl Uplinks {
         self.locator.mux.iter().flat_map(|it| it.logins()).collect()
     }
 
-    /// Waits until [`Self::logins`] has changed.
+    /// Returns the state of iroh's connection to the multiplexer. No hub relays unless it is active.
+    pub fn attachment(&self) -> Login {
+        self.attachment
+    }
+
+    /// Waits until [`Self::logins`] or [`Self::attachment`] has changed. Cancel safe.
     pub async fn changed(&mut self) {
-        match &mut self.changes {
-            // The locator keeps the sender.
-            Some(changes) => _ = changes.changed().await,
-            None => std::future::pending().await,
+        let Some(changes) = &mut self.changes else { return std::future::pending().await };
+        let before = self.attachment;
+        while self.attachment == before {
+            let is_pending = before == Login::Pending && !self.inserted.is_empty();
+            tokio::select! {
+                biased;
+                // The locator keeps the sender.
+                _ = changes.changed() => return,
+                Some(is_attached) = self.attachments.next() => if is_attached {
+                    self.attachment = Login::Active;
+                } else if before == Login::Active {
+                    (self.attachment, self.deadline) = (Login::Pending, Instant::now() + ATTACH_TIMEOUT);
+                },
+                () = sleep_until(self.deadline), if is_pending => self.attachment = Login::Detached,
+            }
         }
     }
 }

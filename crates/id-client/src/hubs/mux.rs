@@ -96,7 +96,7 @@ impl Mux {
     /// Keeps a connection to each of `hubs`, and to no other.
     pub(super) fn connect(&self, hubs: &[Hub]) {
         let mut uplinks = lock(&self.uplinks);
-        uplinks.retain(|it| hubs.contains(&it.hub));
+        uplinks.retain(|it| hubs.contains(&it.hub) && !it.has_outdated_refusal(&self.shared));
         for hub in hubs {
             if uplinks.iter().all(|it| it.hub != *hub) {
                 uplinks.push(Uplink::spawn(*hub, self.shared.clone(), &self.runtime));
@@ -127,12 +127,14 @@ impl Mux {
     fn on_frame(&self, bytes: Bytes) {
         match Frame::parse(&bytes) {
             Some(Frame::To { peer, packet }) => {
-                let uplinks = lock(&self.uplinks);
-                let responsive =
-                    uplinks.iter().filter_map(|it| Some((it.hub.id, it.link().rtt()?)));
+                let (allowed, all) = (self.shared.hubs.allowed_for(peer), lock(&self.uplinks));
+                let is_allowed =
+                    |it: &&Uplink| allowed.as_ref().is_none_or(|ids| ids.contains(&it.hub.id));
+                let uplinks = || all.iter().filter(is_allowed);
+                let responsive = uplinks().filter_map(|it| Some((it.hub.id, it.link().rtt()?)));
                 let only =
                     lock(&self.shared.routes).choose(peer, packet, responsive, self.shared.now());
-                let chosen = uplinks.iter().filter(|it| only.is_none_or(|id| id == it.hub.id));
+                let chosen = uplinks().filter(|it| only.is_none_or(|id| id == it.hub.id));
                 chosen.for_each(|it| it.send(bytes.clone()));
             }
             // If the queue is full, iroh is hearing from its relay anyway.
@@ -149,6 +151,10 @@ impl fmt::Debug for Mux {
 }
 
 impl Shared {
+    fn token(&self, hub: &Hub) -> String {
+        self.hubs.token(&hub.id, &self.key.public())
+    }
+
     fn now(&self) -> Duration {
         self.epoch.elapsed()
     }

@@ -6,7 +6,7 @@ use id_proto::{
     hub::Hub,
     iroh_base::{PublicKey, SecretKey},
 };
-use iroh::{Endpoint, endpoint::Builder};
+use iroh::endpoint::Builder;
 use tokio::sync::watch;
 
 use super::{Hubs, Login};
@@ -26,7 +26,7 @@ impl Proxy {
         match *self {}
     }
 
-    pub(super) fn is_replaced_in(&self, _: &Endpoint) -> bool {
+    pub(super) fn is_named_in(&self, _: &str) -> bool {
         match *self {}
     }
 }

@@ -50,6 +50,7 @@ pub struct Builder {
     relays: Option<Vec<RelayUrl>>,
     remember_gone: Option<Duration>,
     failure_timeout: Duration,
+    warns_of_hubs: bool,
 }
 
 impl Builder {
@@ -77,6 +78,7 @@ impl Builder {
             relays: None,
             remember_gone: None,
             failure_timeout: DEFAULT_FAILURE_TIMEOUT,
+            warns_of_hubs: true,
         }
     }
 
@@ -106,10 +108,10 @@ impl Builder {
     /// directory for each private network.
     ///
     /// ```no_run
-    /// # use id_discovery::{DataDir, Discovery, Invitation, Relay, iroh::Endpoint};
+    /// # use id_discovery::{DataDir, Discovery, Invitation, iroh::Endpoint};
     /// # async fn join(invitation: Invitation) -> Result<(), Box<dyn std::error::Error>> {
     /// let dir = DataDir::open("state")?;
-    /// let endpoint = Endpoint::builder(Relay::Disabled).secret_key(dir.identity()?).bind().await?;
+    /// let endpoint = Endpoint::builder(&invitation).secret_key(dir.identity()?).bind().await?;
     /// let id = Discovery::invited(endpoint, invitation).data_dir(dir).spawn().await?;
     /// # Ok(())
     /// # }
@@ -164,6 +166,13 @@ impl Builder {
     #[doc(hidden)]
     pub fn relay_counts(mut self, counts: std::sync::Arc<crate::net::hubs::RelayCounts>) -> Self {
         self.hosts.relay = Some(counts);
+        self
+    }
+
+    /// Omits the warning that names an endpoint preset, for callers whose users have settings instead.
+    #[doc(hidden)]
+    pub fn without_preset_advice(mut self) -> Self {
+        self.warns_of_hubs = false;
         self
     }
 
@@ -300,7 +309,11 @@ impl Builder {
         let failure_timeout = Change::failure_timeout(self.failure_timeout)?;
         let optional =
             [self.remember_gone.map(Change::RememberGone), self.relays.clone().map(Change::Relays)];
-        let node = self.prepare().await?.start().await?;
+        let warns_of_hubs = self.warns_of_hubs;
+        let mut node = self.prepare().await?.start().await?;
+        if warns_of_hubs {
+            node.warn_of_unused_hubs();
+        }
         for change in optional.into_iter().flatten().chain([failure_timeout]) {
             node.apply(change).await;
         }

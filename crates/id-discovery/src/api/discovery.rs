@@ -61,8 +61,9 @@ impl Discovery {
 
     /// Returns a builder for joining the network of `invitation`.
     ///
-    /// Discovery contacts no third party, and neither does an endpoint with the preset
-    /// [`Relay::Disabled`](crate::Relay::Disabled). With a [data directory](Builder::data_dir), the
+    /// Bind the endpoint with the preset `&invitation`, which selects the network's [hubs](crate::Hubs) or
+    /// relays. Members behind NAT need them, and no third party is contacted unless the inviter uses one.
+    /// Then await [`joined`](Self::joined), and not `Endpoint::online`. With a [data directory](Builder::data_dir), the
     /// same call works at every restart, even though the invitation is used up or its secret was
     /// replaced.
     pub fn invited(endpoint: Endpoint, invitation: Invitation) -> Builder {
@@ -73,8 +74,9 @@ impl Discovery {
     ///
     /// The router must be the only acceptor of the endpoint: a second accept loop silently takes
     /// some of its connections. Applications without a router use
-    /// [`Discovery::accept_members`]. The protocols include iroh-gossip, and replace an existing handler for it; use
-    /// [`Discovery::join_member_topic`] for your own topics.
+    /// [`Discovery::accept_members`]. The protocols include iroh-gossip, and replace an existing handler for it,
+    /// with a warning. Use [`Discovery::join_member_topic`] for your own topics, or give your own instance
+    /// another ALPN with `Gossip::builder().alpn(…)`.
     ///
     /// The router's other protocols are open to any caller, unless their handlers are wrapped in
     /// [`Discovery::members_only`].
@@ -155,8 +157,9 @@ impl Discovery {
 
     /// Returns a builder for joining another network with the same endpoint and identity.
     ///
-    /// Each network has its own table, name, tags and access list, and this node reveals no member
-    /// of one network to another. [`Discovery::leave`] leaves only the network of its handle. An
+    /// Each network has its own table, name, tags, access list and hubs, and this node reveals no member
+    /// of one network to another. Only the id of a peer that it dials before it lists it reaches the hubs
+    /// of all. [`Discovery::leave`] leaves only the network of its handle. An
     /// endpoint that started as an [observer](Builder::observer) is one in every network.
     pub fn join(&self, network: Network) -> Builder {
         Builder::new(self.endpoint().clone(), Some(self.0.claimed_host().clone()), network)
@@ -487,7 +490,7 @@ impl Discovery {
     /// this node as lost. The endpoint stays open; close it after this call, not before.
     ///
     /// To switch networks, [`join`](Self::join) the new one first: the router keeps serving it, and
-    /// cannot be registered again.
+    /// cannot be registered again. Connections through this network's hubs then end.
     pub async fn leave(self) {
         self.0.leave().await;
         self.0.close().await;

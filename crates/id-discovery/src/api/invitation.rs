@@ -9,7 +9,13 @@ use id_proto::{
 };
 use iroh::endpoint::{Builder, presets::Preset};
 
-use crate::{net::relay_preset::Relay, store::text::invitation_in};
+use crate::{
+    net::{
+        relay_preset::Relay,
+        resolver::{Fallback, system_resolver},
+    },
+    store::text::invitation_in,
+};
 
 /// An invitation from `id-cli invite` or `id-cli ticket --with-secret`: all that
 /// [`Discovery::invited`](crate::Discovery::invited) needs to join a network.
@@ -57,7 +63,7 @@ impl Preset for &Invitation {
     fn apply(self, builder: Builder) -> Builder {
         match self.relay() {
             Some(relay) => relay.apply(builder),
-            None => builder.preset(Relay::Disabled).preset(&Hubs::default()),
+            None => builder.dns_resolver(system_resolver(Fallback::None)).preset(&Hubs::default()),
         }
     }
 }

@@ -293,6 +293,13 @@ impl Known {
         }
     }
 
+    /// Returns the hub as it is reported: a login is of use only with the endpoint's `attachment` to
+    /// the multiplexer.
+    pub(crate) fn with_attachment(&self, attachment: Login) -> Self {
+        let login = self.login.map(|it| if it == Login::Active { attachment } else { it });
+        Self { login, ..self.clone() }
+    }
+
     /// Returns whether the first check, or the login after it, has yet to end.
     pub(crate) fn is_pending(&self) -> bool {
         self.state == HubState::Unchecked || self.is_up() && self.login == Some(Login::Pending)

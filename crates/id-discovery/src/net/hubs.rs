@@ -55,6 +55,17 @@ impl HubConfig {
         Self { hubs: Hubs::of(endpoint), relay, ..Self::default() }
     }
 
+    /// Returns the state for one network of the endpoint.
+    pub(crate) fn for_network(&self) -> Self {
+        let (relay, relay_error) = (self.relay.clone(), self.relay_error.clone());
+        Self {
+            hubs: self.hubs.as_ref().map(Hubs::for_network),
+            relay,
+            relay_error,
+            ..Self::default()
+        }
+    }
+
     /// Forbids announced relays if the endpoint has a relay transport only for its hubs.
     pub(crate) fn restrict(&self, policy: AddressPolicy) -> AddressPolicy {
         self.hubs.iter().fold(policy, AddressPolicy::through)
@@ -173,6 +184,9 @@ pub(crate) fn describe(hub: &Known) -> String {
         return format!("{} is up at {addr}", name(hub));
     }
     let state = match hub.state {
+        _ if hub.login == Some(Login::Detached) => {
+            "responds, but this endpoint is not connected to its own relay on loopback".to_owned()
+        }
         HubState::Unchecked => "is being checked".to_owned(),
         HubState::Up(addr) if hub.login == Some(Login::Refused) => {
             format!("refuses this node at {addr}")
@@ -194,6 +208,13 @@ fn advice(known: &[Known], own_error: Option<&str>) -> Option<String> {
                            address, restart it, and open its port for UDP and TCP";
     if known.iter().any(|it| it.relays() || it.is_pending()) {
         return None;
+    }
+    if known.iter().any(|it| it.login == Some(Login::Detached)) {
+        return Some(
+            "allow this process TCP connections to 127.0.0.1, over which it reaches its hubs; a \
+             program must also set no relay mode after the preset `&Hubs`"
+                .to_owned(),
+        );
     }
     if let Some(error) = own_error {
         return Some(format!(

@@ -47,7 +47,7 @@ pub async fn lookup_host(host_port: &str) -> io::Result<Vec<SocketAddr>> {
 
 /// The name servers to use for n0's names if the system's fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fallback {
+pub(crate) enum Fallback {
     /// None, because public servers are third parties.
     None,
     /// Public servers, as in iroh's default.
@@ -55,7 +55,7 @@ pub(super) enum Fallback {
 }
 
 /// Returns a resolver that follows the system's configuration.
-pub(super) fn system_resolver(fallback: Fallback) -> DnsResolver {
+pub(crate) fn system_resolver(fallback: Fallback) -> DnsResolver {
     DnsResolver::custom(SystemResolver::new(fallback, AddressCache::default()))
 }
 

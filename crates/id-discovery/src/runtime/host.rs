@@ -157,6 +157,14 @@ impl Host {
 
     pub(crate) fn register(&self, router: RouterBuilder) -> Result<RouterBuilder, RegisterError> {
         self.registration.begin(&router)?;
+        // A router reveals its protocols only in its debug output.
+        if self.has_gossip && format!("{router:?}").contains(&format!("{:?}", iroh_gossip::ALPN)) {
+            tracing::warn!(
+                event = "gossip_replaced",
+                "`register` replaces the router's iroh-gossip handler, which then receives nothing: use \
+                 `Discovery::join_member_topic`, or give it another ALPN with `Gossip::builder().alpn(…)`"
+            );
+        }
         Ok(self.take_handlers()?.register(router))
     }
 

@@ -13,14 +13,16 @@ use id_proto::{NetworkTag, hub::Hub, iroh_base::PublicKey};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tracing::{info, warn};
 
 use self::check::{CHECK_TIMEOUT, check};
 use crate::{
     core::{
+        View,
         hubs::{HubState, HubTable, Known, listed},
+        membership::Entry,
         scale::LARGE,
     },
     net::{Context, hubs::describe},
@@ -56,11 +58,15 @@ pub(super) struct HubTask {
 }
 
 impl HubTask {
-    /// Has the endpoint use the hubs of the last run, or the `sponsor` of a newcomer. A dial that
-    /// begins before any hub is known cannot reach a peer behind NAT.
-    pub(super) fn restore(&self, sponsor: Option<Hub>) {
-        let hubs = self.load().into_iter().chain(self.hubs.list()).chain(sponsor);
-        self.hubs.set(&self.context().network, hubs);
+    /// Has the endpoint use the hubs of the last run, and the `given` ones. A dial that begins before
+    /// any hub is known cannot reach a peer behind NAT.
+    pub(super) fn restore(&self, given: impl Iterator<Item = Hub>) {
+        self.hubs.set(&self.context().network, self.load().into_iter().chain(given));
+        let view = self.secrets.view.clone();
+        self.hubs.set_members(move |peer| {
+            let view = view.borrow();
+            view.entry(peer).is_some() || view.absent(peer).is_some()
+        });
     }
 
     fn load(&self) -> Vec<Hub> {
@@ -129,8 +135,10 @@ impl HubTask {
                 let met_at = routes.last_addr(&hub.candidate.id);
                 checks.push(check(endpoint.clone(), hub, met_at).boxed());
             }
-            addresses.hubs.report(table.known());
-            log_changes(table.known(), &mut logged);
+            let known = table.known().iter().map(|it| it.with_attachment(uplinks.attachment()));
+            let known: Vec<_> = known.collect();
+            addresses.hubs.report(&known);
+            log_changes(&known, &mut logged);
             if table.proven() != saved {
                 saved = table.proven();
                 self.save(saved.clone()).await;
@@ -205,6 +213,22 @@ impl HubTask {
     }
 }
 
+/// Warns once the table has a hub, for an endpoint that cannot use it.
+pub(super) async fn warn_of_unused(mut view: watch::Receiver<Arc<View>>) {
+    let is_hub = |it: &Arc<Entry>| it.announcement.tag(id_proto::hub::TAG).is_some();
+    while !view.borrow_and_update().entries.iter().any(is_hub) {
+        sleep(LARGE_SCAN_GAP).await;
+        if view.changed().await.is_err() {
+            return;
+        }
+    }
+    warn!(
+        event = "hubs_unused",
+        "this endpoint cannot use the network's hubs, and so may not reach members behind NAT: bind it \
+         with the preset `&Invitation` or `&Hubs`"
+    );
+}
+
 /// Logs each hub whose state differs from the `logged` one.
 fn log_changes(hubs: &[Known], logged: &mut Vec<(PublicKey, String)>) {
     logged.retain(|(id, _)| hubs.iter().any(|it| it.candidate.id == *id));
@@ -212,7 +236,7 @@ fn log_changes(hubs: &[Known], logged: &mut Vec<(PublicKey, String)>) {
         let (peer, text) = (hub.candidate.id, describe(hub));
         if logged.extract_if(.., |it| it.0 == peer).last().is_none_or(|it| it.1 != text) {
             match (hub.state, hub.login) {
-                (HubState::Faulty(..), _) if !hub.relays() => {
+                (HubState::Faulty(..), _) | (_, Some(Login::Detached)) if !hub.relays() => {
                     warn!(event = "hub_closed", %peer, "the hub {text}")
                 }
                 (HubState::Up(_), Some(Login::Refused)) => {

@@ -217,6 +217,14 @@ impl Rotation {
         join_all(joined_since.iter().map(|network| network.leave())).await;
     }
 
+    /// Logs a warning if the network turns out to have hubs that the endpoint cannot use.
+    pub(crate) fn warn_of_unused_hubs(&mut self) {
+        if self.hubs.is_none() && self.first.is_private() {
+            let task = crate::runtime::hubs::warn_of_unused(self.view.clone());
+            self.hubs = Some(AbortOnDropHandle::new(tokio::spawn(task)));
+        }
+    }
+
     /// Stops the tasks and releases the data directory.
     pub(crate) async fn close(self) {
         let _ = self.requests.send(Request::Stop).await;
@@ -224,6 +232,10 @@ impl Rotation {
         for task in self.hubs.into_iter().chain([self.merger]) {
             task.abort();
             let _ = task.await;
+        }
+        if let Some(hubs) = &self.live.hubs.hubs {
+            hubs.release();
+            id_client::Hubs::log_in(&self.served.claimed.host.endpoint);
         }
         #[cfg(feature = "blobs")]
         {

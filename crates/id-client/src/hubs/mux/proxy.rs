@@ -1,7 +1,7 @@
 //! The HTTP proxy on loopback, through which iroh reaches the multiplexer.
 //!
 //! Other local users can connect to the port, so it has a random password. A program may give its
-//! endpoint further relays or lookup services, whose `CONNECT` requests are passed on.
+//! endpoint further relays or lookup services, whose `CONNECT` and `GET` requests are passed on.
 
 use std::{
     fmt, io,
@@ -14,9 +14,9 @@ use data_encoding::{BASE64, HEXLOWER};
 use futures::{SinkExt, StreamExt};
 use http::{HeaderValue, header::SEC_WEBSOCKET_PROTOCOL};
 use id_proto::hub::ALL_HUBS_HOST;
-use iroh::{Endpoint, endpoint::Builder};
+use iroh::endpoint::Builder;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
+    io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional},
     net::{TcpListener, TcpStream},
     task::JoinSet,
     time::{sleep, timeout},
@@ -52,6 +52,11 @@ enum Request<'a> {
     /// iroh makes a relay its home only after it has measured the latency.
     Probe,
     Tunnel(&'a str),
+    /// A plain HTTP request, such as the probe of another relay.
+    Get {
+        host: &'a str,
+        path: &'a str,
+    },
 }
 
 impl Proxy {
@@ -67,11 +72,10 @@ impl Proxy {
         builder.proxy_url(url.parse().expect("a valid URL"))
     }
 
-    /// Returns whether the program has given `endpoint` another proxy, or none. iroh reveals that only
-    /// in its debug output.
-    pub(in crate::hubs) fn is_replaced_in(&self, endpoint: &Endpoint) -> bool {
-        let text = format!("{endpoint:?}");
-        text.contains("proxy_url: ") && !text.contains(&format!("port: Some({})", self.port))
+    /// Returns whether the debug output of an endpoint shows that this is its proxy. The program may
+    /// have set another, which iroh reveals in no other way.
+    pub(in crate::hubs) fn is_named_in(&self, settings: &str) -> bool {
+        settings.contains(&self.password)
     }
 
     pub(super) fn listen(self) -> io::Result<Proxy<TcpListener>> {
@@ -117,7 +121,8 @@ async fn respond(
     stream.set_nodelay(true)?;
     let head =
         timeout(REQUEST_TIMEOUT, read_head(&mut stream)).await.map_err(io::Error::from)??;
-    match parse(str::from_utf8(&head).unwrap_or_default(), expected) {
+    let head = str::from_utf8(&head).unwrap_or_default();
+    match parse(head, expected) {
         Some(Request::Relay) => {
             stream.write_all(OK).await?;
             if let Some(mux) = mux.upgrade() {
@@ -126,16 +131,37 @@ async fn respond(
         }
         Some(Request::Probe) => stream.write_all(OK).await?,
         Some(Request::Tunnel(target)) => {
-            let mut other = timeout(REQUEST_TIMEOUT, TcpStream::connect(target))
-                .await
-                .map_err(io::Error::from)??;
-            other.set_nodelay(true)?;
+            let mut other = connect(target).await?;
             stream.write_all(OK).await?;
             copy_bidirectional(&mut stream, &mut other).await?;
+        }
+        Some(Request::Get { host, path }) => {
+            let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
+            let mut other =
+                connect(&format!("{host}{}", if has_port { "" } else { ":80" })).await?;
+            other.write_all(forwarded(head, path).as_bytes()).await?;
+            // A further request on this connection would carry the password, so none is passed on.
+            copy(&mut other, &mut stream).await?;
         }
         None => stream.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n").await?,
     }
     Ok(())
+}
+
+async fn connect(target: &str) -> io::Result<TcpStream> {
+    let stream = timeout(REQUEST_TIMEOUT, TcpStream::connect(target)).await??;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Returns the head of a `GET` request for its origin server, without the proxy's password.
+fn forwarded(head: &str, path: &str) -> String {
+    let is_for_origin = |line: &&str| {
+        let name = line.split(':').next().unwrap_or_default().to_ascii_lowercase();
+        !(name.is_empty() || name == "connection" || name.starts_with("proxy-"))
+    };
+    let headers = head.lines().skip(1).filter(is_for_origin).flat_map(|line| [line, "\r\n"]);
+    format!("GET /{path} HTTP/1.1\r\n{}Connection: close\r\n\r\n", headers.collect::<String>())
 }
 
 async fn read_head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
@@ -161,8 +187,8 @@ fn parse(head: &str, expected: blake3::Hash) -> Option<Request<'_>> {
         }
         ("CONNECT", target) => Some(Request::Tunnel(target)),
         ("GET", url) => {
-            let (host, _) = url.strip_prefix("http://")?.split_once('/')?;
-            (host == ALL_HUBS_HOST).then_some(Request::Probe)
+            let (host, path) = url.strip_prefix("http://")?.split_once('/')?;
+            Some(if host == ALL_HUBS_HOST { Request::Probe } else { Request::Get { host, path } })
         }
         _ => None,
     }
@@ -200,12 +226,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn forwarded_request_lacks_the_password() {
+        let head = "GET http://a/b HTTP/1.1\r\nhost: a\r\nProxy-Authorization: Basic c\r\n\r\n";
+        assert_eq!(forwarded(head, "b"), "GET /b HTTP/1.1\r\nhost: a\r\nConnection: close\r\n\r\n");
+    }
+
+    #[test]
     fn every_request_needs_the_password() {
         for (line, expected) in [
             ("CONNECT hubs.invalid:80", Some(Request::Relay)),
             ("GET http://hubs.invalid/ping", Some(Request::Probe)),
             ("CONNECT relay.example:443", Some(Request::Tunnel("relay.example:443"))),
-            ("GET http://hubs.invalid.example/ping", None),
+            (
+                "GET http://hubs.invalid.example/a",
+                Some(Request::Get { host: "hubs.invalid.example", path: "a" }),
+            ),
+            ("PUT http://hubs.invalid/ping", None),
         ] {
             let [right, wrong, absent] =
                 ["Proxy-Authorization: Basic a", "proxy-authorization: Basic b", "Host: a"]

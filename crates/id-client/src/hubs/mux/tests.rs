@@ -4,6 +4,7 @@ use futures::SinkExt;
 use id_proto::{Network, hub::is_hub};
 use iroh::{
     Endpoint, EndpointAddr, RelayMode, RelayUrl,
+    address_lookup::{AddressLookup, EndpointData},
     endpoint::{Builder, presets},
 };
 use tokio::{
@@ -116,8 +117,12 @@ async fn endpoint_has_one_relay_unless_its_proxy_is_replaced() {
     let endpoint = builder().preset(&hubs(&[hub])).bind().await.unwrap();
     let mut uplinks = Uplinks::of(&endpoint).unwrap();
     uplinks.connect().await;
-    timeout(PATIENCE, async { tokio::join!(uplinks.changed(), endpoint.online()) }).await.unwrap();
-    assert_eq!(uplinks.logins(), [(hub, Login::Failed)]);
+    let settled = async {
+        while uplinks.attachment() != Login::Active || uplinks.logins() != [(hub, Login::Failed)] {
+            uplinks.changed().await;
+        }
+    };
+    timeout(PATIENCE, settled).await.unwrap();
     assert!(endpoint.addr().relay_urls().all(|url| is_hub(url) && *url != hub.url()));
 
     let other = format!("http://{addr}").parse().unwrap();
@@ -142,5 +147,85 @@ async fn other_relays_are_reached_through_the_proxy() {
     tokio::select! {
         line = request => assert_eq!(&line, b"GET /relay"),
         result = endpoint.connect(EndpointAddr::new(id(1)).with_relay_url(url), b"test") => panic!("{result:?}"),
+    }
+}
+
+/// This is the path of an endpoint whose debug output no longer shows its proxy.
+#[tokio::test]
+async fn hub_is_probed_and_dialled_through_an_unrecognised_proxy() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let hub = Hub { id: id(200), addr: listener.local_addr().unwrap() };
+    let proxy = Proxy::bind().unwrap();
+    let endpoint = proxy.apply(builder().preset(&hubs(&[hub]))).bind().await.unwrap();
+    let _proxy = Mux::start(proxy, SecretKey::generate(), Hubs::default()).unwrap();
+    Uplinks::of(&endpoint).unwrap().connect().await;
+    let serve = async {
+        loop {
+            let (mut stream, mut head) = (listener.accept().await.unwrap().0, [0; 2048]);
+            let n = stream.read(&mut head).await.unwrap();
+            let head = String::from_utf8_lossy(&head[..n]).to_lowercase();
+            assert!(!head.contains("proxy-authorization"), "{head}");
+            if head.contains("upgrade: websocket") {
+                return;
+            }
+            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.unwrap();
+        }
+    };
+    timeout(PATIENCE, serve).await.unwrap();
+}
+
+#[tokio::test]
+async fn multiplexer_is_not_published() {
+    #[derive(Debug)]
+    struct Recorder(watch::Sender<Vec<EndpointData>>);
+    impl AddressLookup for Recorder {
+        fn publish(&self, data: &EndpointData) {
+            self.0.send_modify(|all| all.push(data.clone()));
+        }
+    }
+    let ((_reserved, addr), (sender, mut published)) = (closed_port(), watch::channel(Vec::new()));
+    let builder = builder().address_lookup(Recorder(sender));
+    let endpoint = builder.preset(&hubs(&[Hub { id: id(1), addr }])).bind().await.unwrap();
+    Uplinks::of(&endpoint).unwrap().connect().await;
+    timeout(PATIENCE, endpoint.online()).await.unwrap();
+    // This publication follows that of the relay.
+    endpoint.set_user_data_for_address_lookup(Some("last".parse().unwrap()));
+    let all =
+        published.wait_for(|all| all.iter().any(|it| it.user_data().is_some())).await.unwrap();
+    assert!(all.iter().all(|it| it.relay_urls().next().is_none()), "{all:?}");
+}
+
+#[tokio::test]
+async fn conflicting_settings_are_named() {
+    #[derive(Clone, Default)]
+    struct Log(Arc<Mutex<Vec<u8>>>);
+    impl io::Write for Log {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            io::Write::write(&mut *lock(&self.0), bytes)
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+    let (log, (_reserved, addr)) = (Log::default(), closed_port());
+    let writer = log.clone();
+    let subscriber = tracing_subscriber::fmt().with_env_filter("id_client=warn");
+    let _guard =
+        tracing::subscriber::set_default(subscriber.with_writer(move || writer.clone()).finish());
+    let url: RelayUrl = format!("http://{addr}").parse().unwrap();
+    let relay = || RelayMode::custom([url.clone()]);
+    let cases: [(&dyn Fn() -> Builder, _); 4] = [
+        (&|| builder().preset(&hubs(&[])), ""),
+        (&|| builder().relay_mode(relay()).preset(&hubs(&[])), "replaces the relays"),
+        (&|| builder().preset(&hubs(&[])).relay_mode(relay()), "displace the relays"),
+        (&|| builder().proxy_url((*url).clone()).preset(&hubs(&[])), "replaces the proxy"),
+    ];
+    for (builder, expected) in cases {
+        builder().bind().await.unwrap().close().await;
+        let text = String::from_utf8(std::mem::take(&mut lock(&log.0))).unwrap();
+        assert!(
+            text.contains(expected) && text.is_empty() == expected.is_empty(),
+            "{expected}: {text}"
+        );
     }
 }

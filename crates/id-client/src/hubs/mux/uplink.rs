@@ -45,6 +45,8 @@ pub(super) struct Uplink {
 #[derive(Default)]
 struct State {
     link: Mutex<Link>,
+    /// The token of the last login.
+    token: Mutex<String>,
     /// Wakes the task if an effect is due earlier than it has planned.
     hurry: Notify,
 }
@@ -91,6 +93,12 @@ impl Uplink {
         if matches!(self.link().login(), Login::Pending | Login::Active) {
             _ = self.queue.try_send(frame);
         }
+    }
+
+    /// Returns whether the hub has refused a secret that was replaced since.
+    pub(super) fn has_outdated_refusal(&self, shared: &Shared) -> bool {
+        let is_refused = self.link().login() == Login::Refused;
+        is_refused && shared.token(&self.hub) != *lock(&self.state.token)
     }
 
     pub(super) fn retry(&self) {
@@ -147,7 +155,8 @@ impl Task {
         // Hubs of 0.1.3 upgrade only at the root. A URL cannot hold the scope of an address.
         let uri = format!("ws://{}/relay", SocketAddr::new(addr.ip(), addr.port()));
         let mut request = ClientBuilder::new().uri(&uri).expect("a valid URI");
-        let token = self.shared.hubs.token(&key.public()).unwrap_or_default();
+        let token = self.shared.token(&self.hub);
+        lock(&self.state.token).clone_from(&token);
         for (name, value) in [
             (SEC_WEBSOCKET_PROTOCOL, frame::PROTOCOL.to_owned()),
             (AUTHORIZATION, format!("Bearer {token}")),

@@ -28,7 +28,10 @@ use crate::{
         overlay::Core,
     },
     gossip::Topic,
-    net::{AddressBook, Clock, Context, Evidence, HostConfig, KeyringHints, Routes, relays},
+    net::{
+        AddressBook, Clock, Context, Evidence, HostConfig, KeyringHints, Routes,
+        context::Addresses, hubs::HubConfig, relays,
+    },
     rpc::{
         Responder, SecretsHandle,
         operator::{self, Reloads},
@@ -51,6 +54,8 @@ const MAX_PAGES: usize = 4;
 pub(crate) struct StartOptions {
     pub(crate) hosts: HostConfig,
     pub(crate) secrets: Arc<OnceLock<SecretsHandle>>,
+    /// The hubs, which all secrets of a network share.
+    pub(crate) hubs: HubConfig,
     /// The blob store to serve to this network.
     #[cfg(feature = "blobs")]
     pub(crate) blobs: Option<Blobs>,
@@ -91,7 +96,7 @@ impl Instance {
         config.bootstrap = host.addresses.hubs.dialable(config.bootstrap);
         let (endpoint, clock) = (host.endpoint.clone(), host.clock);
         let policy = config.address_policy();
-        let (hubs, own) = (host.addresses.hubs.clone(), host.addresses.hubs.own(endpoint.addr()));
+        let (hubs, own) = (options.hubs.clone(), options.hubs.own(endpoint.addr()));
         let here = hubs.restrict(policy.clone().open(&own));
         let remembered = remembered_peers(&config, &options);
         let addrs = remembered.iter().map(|peer| here.select(peer.endpoint_addr()));
@@ -130,7 +135,7 @@ impl Instance {
             address_book,
             routes: Routes::default(),
             gossip: Counts::default(),
-            addresses: host.addresses.clone(),
+            addresses: Addresses { hubs: hubs.clone(), ..host.addresses.clone() },
             endpoint: endpoint.clone(),
         };
         let subscribe = || Topic::subscribe(&context, &host.topics);

@@ -27,7 +27,7 @@ use crate::{
         membership::{MembershipConfig, REMEMBER_GONE},
         overlay::Input,
     },
-    net::{Access, HostConfig, KeyringHints},
+    net::{Access, HostConfig, KeyringHints, hubs::HubConfig},
     rpc::SecretsHandle,
     runtime::{Change, Host, Instance, NodeConfig, NodeError, StartOptions},
     store::data_dir::DataDir,
@@ -44,6 +44,7 @@ pub(super) struct Settings {
     pub(super) secrets: Arc<OnceLock<SecretsHandle>>,
     /// The access list of the network in use, for the topics that outlive it.
     pub(super) access: Access,
+    pub(super) hubs: HubConfig,
     /// The blob store, which only the endpoint's first network serves.
     #[cfg(feature = "blobs")]
     blobs: Option<Blobs>,
@@ -126,6 +127,7 @@ impl Settings {
         let settings = Self {
             invited_hosts,
             secrets: Arc::default(),
+            hubs: host.addresses.hubs.for_network(),
             state: Mutex::new(state),
             hosts: watch::Sender::new(hosts),
             access: host.networks.access().beside(config.membership.access.clone()),
@@ -141,6 +143,7 @@ impl Settings {
         StartOptions {
             hosts: self.hosts.borrow().clone(),
             secrets: self.secrets.clone(),
+            hubs: self.hubs.clone(),
             #[cfg(feature = "blobs")]
             blobs: self.blobs.clone(),
             ..options

@@ -6,6 +6,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
+use id_client::Hubs;
 use id_proto::{
     Network, Seed, Tags,
     iroh_base::{PublicKey, SecretKey},
@@ -175,8 +176,7 @@ impl Prepared {
             .map(|it| (it.unsaved, it.peers, it.hosts, it.sponsor, it.hub))
             .unwrap_or_default();
         let dir = claim.as_ref().map(|claim| claim.0.clone());
-        let hubs =
-            host.addresses.hubs.hubs.clone().filter(|_| is_first && settings.network.is_private());
+        let is_private = settings.network.is_private();
         let hub_dir = dir.clone();
         let own_key = config.data_dir.as_ref().and_then(|dir| dir.make_operator_key().ok());
         let (mut secrets, storage, kept_trust) =
@@ -227,14 +227,16 @@ impl Prepared {
         let merger = tokio::spawn(until_failure(merger, host.supervisor.clone(), networks.clone()));
         let task =
             host.supervisor.spawn("secrets", task.run(request_queue, change_queue, hint_queue));
-        let hubs = hubs.map(|hubs| {
+        let hubs = context.addresses.hubs.hubs.clone().filter(|_| is_private).map(|hubs| {
             let task = crate::runtime::hubs::HubTask {
                 hubs,
                 networks: contexts.clone(),
                 secrets: handle.clone(),
                 dir: hub_dir,
             };
-            task.restore(first_hub);
+            // `id-cli` gives its listener the hubs that it knows.
+            let given = host.addresses.hubs.hubs.iter().filter(|_| is_first).flat_map(Hubs::own);
+            task.restore(given.chain(first_hub));
             host.supervisor.spawn_restarting("hubs", move || task.clone().run())
         });
         let first = context.network.clone();
