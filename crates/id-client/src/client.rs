@@ -99,6 +99,10 @@ impl Client {
         !self.network.accepted().is_empty()
     }
 
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
     /// Replaces the endpoint.
     pub(crate) fn through(self, endpoint: Endpoint) -> Self {
         Self { endpoint, ..self }

@@ -1,6 +1,7 @@
 //! An RPC client and a crawler for networks of id nodes.
 //!
-//! - [`Target`] lists or crawls a network, given a ticket or a node id. Start here.
+//! - [`Target`] lists or crawls a network, from this machine's node, a ticket or an address. Start
+//!   here. Its [`PeerList`] has a [`PeerInfo`] for each peer, and a [`Verdict`]; all three serialise.
 //! - [`Client`] queries one peer for its identity, status or peer table. A [`Session`] sends
 //!   several requests over one connection.
 //! - [`Crawler`] queries peers breadth first, within [`Limits`] that are finite by default. A
@@ -25,7 +26,7 @@
 //!
 //! - The caller binds and closes the endpoint. Only [`Endpoints`], for crawls of thousands of
 //!   peers, binds more through a function of the caller's, and closes these in tasks of its own.
-//! - No other task is spawned. The futures and streams of a [`Client`] are `Send + 'static`, and
+//! - Only the preset [`Hubs`] spawns other tasks, which end with its endpoint. The futures and streams of a [`Client`] are `Send + 'static`, and
 //!   dropping one cancels its request. Signatures in long responses are verified on tokio's blocking threads,
 //!   one page for each core at a time; in browsers, on the page's thread.
 //! - An announcement is accepted only with a valid signature, the expected network tag and a
@@ -34,7 +35,7 @@
 //! - Announced addresses in local networks are dialled only as [`AddressPolicy`] allows.
 //! - [`Target`] never passes a short list off as complete. See [`Verdict`].
 //! - A peer's failure is recorded in the report, and never fails the crawl.
-//! - Nothing is printed, and no file is written.
+//! - Nothing is printed, and no file is written. Only [`Target::local`] reads a node's files.
 #![forbid(unsafe_code)]
 
 mod address_policy;
@@ -72,10 +73,13 @@ pub use crawl::{CrawlEvent, CrawlReport, CrawledPeer, Crawler, Depth, Limits, Pe
 pub use error::{AskError, FailKind};
 pub use hubs::Hubs;
 pub use id_proto;
-pub use id_proto::Network;
+pub use id_proto::{
+    Network, PeerState,
+    services::{Health, Offer},
+};
 pub use iroh;
 pub use standing::{Standing, StandingState};
-pub use target::{PeerList, Target};
+pub use target::{PeerInfo, PeerList, Target};
 pub use verdict::Verdict;
 
 /// The details of reports, resumed crawls, custom transports and endpoint settings.
@@ -101,7 +105,7 @@ pub mod advanced {
         },
         target::ParseTargetError,
         transport::{PathKind, Reply, Route, Transport},
-        verdict::StartNode,
+        verdict::{SecretSwitch, StartNode},
         verification::{CheckedPage, UncheckedPage},
     };
 }

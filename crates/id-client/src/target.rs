@@ -1,24 +1,34 @@
-//! The short path from a ticket or an id to a list of peers.
+//! The short path from this machine's node, a ticket or an address to a list of peers.
 
-use std::{str::FromStr, time::Duration};
+mod fallback;
+mod location;
+mod peer_list;
 
-use id_proto::{
-    Invitation, Network, PeerRef, SignedAnnouncement,
-    hub::{self, Hub},
-    iroh_base::{EndpointAddr, TransportAddr},
+use std::{
+    str::FromStr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
+
+use id_proto::{Invitation, Network, PeerRef, SignedAnnouncement, hub, iroh_base::EndpointAddr};
 use iroh::{
-    Endpoint, RelayMap, RelayMode,
+    Endpoint, RelayMode,
     endpoint::{
         Builder, PortmapperConfig,
         presets::{self, Preset},
     },
 };
+use tracing::warn;
 
+pub use self::peer_list::{PeerInfo, PeerList};
+use self::{
+    fallback::{Candidates, spares_among},
+    location::Location,
+};
 use crate::{
-    Hubs, StartNode, StopReason, Verdict,
+    Hubs, PeerStatus, SecretSwitch, Session, StartNode, StopReason, Verdict,
     client::Client,
-    clock::Instant,
+    clock::{Instant, timeout},
     crawl::{CrawlReport, Crawler, Limits},
     error::{AskError, FailKind},
     quic::{compatible_crypto_provider, crypto_provider},
@@ -27,28 +37,43 @@ use crate::{
 /// How long a listing waits for a table that is filling. Origin: a node searches for 15 s.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A node to query and its network, parsed from a node id, `id@ip:port` or a ticket.
+const STALE_SECRET: &str = "the network refuses this client. Most likely its secret has changed, as after any \
+    revocation: get a new ticket from `id-cli ticket --with-secret`. `Target::local` beside a node, and \
+    an invited observer of id-discovery, follow such changes by themselves";
+const UNUSED_HUBS: &str = "this endpoint cannot use the network's hubs, and so cannot reach members behind \
+    NAT: bind it with the preset `&Target` or `&Hubs`";
+const UNUSED_RELAYS: &str = "this endpoint has hubs in place of the relays that peers announce, and so cannot \
+    reach them behind NAT: bind it with `presets::N0`, or with the network's relays";
+
+/// A node to query, and its network. Keep it between calls; clones share what it has learned.
 ///
-/// The network is that of a ticket with a secret, or else the public one.
+/// [`Target::local`] is this machine's node. Parsing accepts a ticket, a node id and `[ID@]HOST[:PORT]`.
+/// The network is then that of a ticket with a secret, or else the public one.
 ///
-/// `&Target` is a preset for [`Endpoint::bind`]. In a network without a secret, it selects the relays
-/// and address lookup of n0, as a default node does. In a private network, and for a node on loopback,
-/// it selects only the relays in the ticket, or else the network's [`Hubs`]. Relays may have certificates from the system's roots.
+/// In a private network, a parsed target falls back to the ticket's hubs and to members of its last
+/// list if its node does not respond. It cannot follow a change of the secret.
+///
+/// `&Target` is a preset for [`Endpoint::bind`]. For a remote node in a network without a secret, it
+/// selects the relays and address lookup of n0, as a default node does. Otherwise it selects only the
+/// relays in the ticket, or else [`Hubs`]. Relays may have certificates from the system's roots. An
+/// endpoint with hubs serves any number of targets. Call at once, without awaiting `Endpoint::online`.
 #[derive(Debug, Clone)]
 pub struct Target {
-    node: PeerRef,
-    network: Network,
+    location: Location,
+    /// `None` for the network of this machine's node.
+    network: Option<Network>,
     hubs: Hubs,
+    memory: Arc<Mutex<Memory>>,
 }
 
-/// The result of [`Target::list`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct PeerList {
-    /// The verified announcements of the node and its peers.
-    pub peers: Vec<SignedAnnouncement>,
-    /// Whether they are all, or why not.
-    pub verdict: Verdict,
+/// What a target keeps between calls.
+#[derive(Debug, Default)]
+struct Memory {
+    /// Members of the last complete list.
+    spares: Vec<EndpointAddr>,
+    /// Its hubs, on the last endpoint that another preset has made.
+    hubs: Option<Hubs>,
+    has_warned: bool,
 }
 
 /// An error parsing a [`Target`].
@@ -60,33 +85,50 @@ impl FromStr for Target {
     type Err = ParseTargetError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let node = text.parse::<PeerRef>().map_err(|it| ParseTargetError(it.to_string()))?;
-        let network = Invitation::choose(None, None, [&node]).network();
-        Ok(Self::new(node, network.map_err(|it| ParseTargetError(it.to_string()))?))
+        let location = Location::parse(text).map_err(ParseTargetError)?;
+        let network = Invitation::choose(None, None, location.peer()).network();
+        Ok(Self::new(location, Some(network.map_err(|it| ParseTargetError(it.to_string()))?)))
     }
 }
 
 impl Target {
-    fn new(node: PeerRef, network: Network) -> Self {
+    fn new(location: Location, network: Option<Network>) -> Self {
         let hubs = Hubs::default();
-        hubs.set(&network, node.addrs().iter().flat_map(Hub::all_in));
-        Self { node, network, hubs }
+        network.iter().for_each(|network| hubs.set(network, location.hubs()));
+        Self { location, network, hubs, memory: Arc::default() }
+    }
+
+    /// Returns the node on this machine, which is found as `id-cli` finds it: the user's own, or else
+    /// the system's service.
+    ///
+    /// Each call reads the node's data directory again, and so follows its restarts and every change of
+    /// the secret. In a private network, the program must be allowed to read that directory. Calls fail
+    /// with [`FailKind::NoAddress`] while no node runs.
+    #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+    pub fn local() -> Self {
+        Self::new(Location::Local(None), None)
+    }
+
+    /// Like [`Self::local`], for the node that runs with this `--data-dir`.
+    #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+    pub fn in_data_dir(dir: impl Into<std::path::PathBuf>) -> Self {
+        Self::new(Location::Local(Some(dir.into())), None)
     }
 
     /// Sets the network: [`Network::open`] for a node with `--topic`, or [`Network::derive`] if it
     /// also has a secret.
     pub fn with_network(self, network: Network) -> Self {
-        Self::new(self.node, network)
+        Self::new(self.location, Some(network))
     }
 
-    /// Returns the verified announcements of the node and all its peers.
+    /// Returns the verified announcements of the node and all its present peers.
     ///
     /// # Errors
     ///
     /// Fails like [`Self::list`], and with [`FailKind::Incomplete`] if the list may lack peers, as
     /// that of an isolated or revoked node does.
     pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<SignedAnnouncement>, AskError> {
-        let PeerList { peers, verdict } = self.list(endpoint).await?;
+        let Table { peers, verdict, .. } = self.table(endpoint).await?;
         match verdict {
             Verdict::Complete => Ok(peers),
             Verdict::Truncated(error) => Err(error),
@@ -94,27 +136,17 @@ impl Target {
         }
     }
 
-    /// Returns the first complete list among those of the ticket's nodes, or else the first partial
-    /// one. Waits for up to 20 s while a node's table is filling.
+    /// Returns the present and the gone peers, and whether that list is complete. Waits for up to 20 s
+    /// while the node's table is filling. Among a ticket's nodes, one with a complete list is preferred.
     ///
     /// # Errors
     ///
-    /// Fails if none of the ticket's nodes responds, or if they are in another network. Fails with
-    /// [`FailKind::Busy`] if an endpoint keeps listing more than once a second.
+    /// Fails if no node responds, and with [`FailKind::NotMember`] if the nodes are in another network or
+    /// have changed their secret. Fails with [`FailKind::Busy`] if an endpoint keeps listing more than
+    /// once a second.
     pub async fn list(&self, endpoint: &Endpoint) -> Result<PeerList, AskError> {
-        self.check()?;
-        let (client, started) = (self.client(endpoint), Instant::now());
-        let mut result = Err(AskError::new(FailKind::NoAddress, "the ticket names no peer"));
-        for addr in self.node.addrs() {
-            let mut node = StartNode::query(&client, addr.clone()).await;
-            node.await_table(JOIN_TIMEOUT.saturating_sub(started.elapsed())).await;
-            result = match node.list().await {
-                (peers, verdict @ Verdict::Complete) => return Ok(PeerList { peers, verdict }),
-                (_, Verdict::Failed(error)) => result.or(Err(error)),
-                (peers, verdict) => result.or(Ok(PeerList { peers, verdict })),
-            };
-        }
-        result
+        let Table { peers, verdict, session } = self.table(endpoint).await?;
+        Ok(PeerList::read(peers, verdict, &session).await)
     }
 
     /// Crawls the network from the node. [`Crawler`] has more options, and reports progress.
@@ -130,76 +162,191 @@ impl Target {
         endpoint: &Endpoint,
         limits: Limits,
     ) -> Result<CrawlReport, AskError> {
-        self.check()?;
-        let (seeds, started) = (self.node.addrs(), Instant::now());
-        let client = self.client(endpoint);
-        let mut first = StartNode::query_briefly(&client, seeds[0].clone(), limits.timeout).await;
-        first.await_table((limits.timeout / 2).min(JOIN_TIMEOUT)).await;
+        let (started, mut candidates) = (Instant::now(), self.candidates(endpoint).await?);
+        let (client, mut seeds) = (candidates.client.clone(), candidates.seeds.clone());
+        let first =
+            timeout((limits.timeout / 4).min(JOIN_TIMEOUT), candidates.first_responding()).await;
+        let mut first = match first {
+            Ok(Err(error)) if seeds.is_empty() => return Err(self.explain(error, &candidates)),
+            first => first.ok().and_then(Result::ok),
+        };
+        if let Some((addr, node)) = &mut first {
+            node.await_table((limits.timeout / 2).min(JOIN_TIMEOUT)).await;
+            seeds.retain(|it| it.id != addr.id);
+            seeds.insert(0, addr.clone());
+        }
         let waited = started.elapsed();
-        if let Some(hubs) = Hubs::of(endpoint) {
-            hubs.discover(endpoint, seeds, &limits).await;
+        if let Some(hubs) = &candidates.hubs {
+            hubs.discover(endpoint, &seeds, &limits).await;
         }
         let rest = Limits { timeout: limits.timeout.saturating_sub(waited), ..limits.clone() };
-        let crawler = Crawler::builder(endpoint.clone()).network(self.network.clone());
-        let mut report = crawler.seeds(seeds.to_vec()).limits(rest).start().run().await;
+        let crawler = Crawler::builder(endpoint.clone()).network(candidates.network.clone());
+        let mut report = crawler.seeds(seeds.clone()).limits(rest).start().run().await;
         (report.limits, report.duration) = (limits, report.duration + waited);
-        match Verdict::of_crawl(&report, &client, seeds, Some(&first)).await {
-            Verdict::Complete => {}
+        self.warn_of_reach(&report, endpoint);
+        match Verdict::of_crawl(&report, &client, &seeds, first.as_ref().map(|it| &it.1)).await {
+            Verdict::Complete => {
+                self.remember(report.peers.iter().flat_map(|it| &it.announcement), &candidates)
+            }
             Verdict::Doubtful(_) => _ = report.stopped_by.get_or_insert(StopReason::Incomplete),
             Verdict::Truncated(_) | Verdict::Failed(_) => {
-                report.failure().map_or(Ok(()), Err)?;
+                report.failure().map_or(Ok(()), |error| Err(self.explain(error, &candidates)))?;
                 report.stopped_by.get_or_insert(StopReason::Incomplete);
             }
         }
         Ok(report)
     }
 
-    fn client(&self, endpoint: &Endpoint) -> Client {
-        Client::new(endpoint.clone()).with_network(self.network.clone())
+    /// Reads a table, again while the node is joining or changes its secret.
+    async fn table(&self, endpoint: &Endpoint) -> Result<Table, AskError> {
+        let (started, mut switch) = (Instant::now(), SecretSwitch::default());
+        loop {
+            let mut candidates = self.candidates(endpoint).await?;
+            let result = self.best_table(&mut candidates, started).await;
+            let verdict = match &result {
+                Ok(table) => table.verdict.clone(),
+                Err(error) => Verdict::Failed(error.clone()),
+            };
+            let secret = self.network.is_none().then(|| candidates.network.tag());
+            if started.elapsed() >= JOIN_TIMEOUT || !switch.retries(&verdict, secret).await {
+                return result.map_err(|error| self.explain(error, &candidates));
+            }
+        }
     }
 
-    /// Returns the nodes without their hubs, which admit only an endpoint of this preset.
-    fn addrs(&self) -> Vec<EndpointAddr> {
-        self.node.addrs().iter().cloned().map(hub::without_hubs).collect()
+    /// Returns the first complete table of a candidate, or else the first partial one.
+    async fn best_table(
+        &self,
+        candidates: &mut Candidates,
+        started: Instant,
+    ) -> Result<Table, AskError> {
+        let mut best = None;
+        loop {
+            let result = match candidates.first_responding().await {
+                Ok((_, node)) => Table::read(node, started).await,
+                Err(error) => return best.unwrap_or(Err(error)),
+            };
+            match (result, &best) {
+                (Ok(table), _) if table.verdict.is_complete() => {
+                    self.remember(&table.peers, candidates);
+                    return Ok(table);
+                }
+                (result, None | Some(Err(_))) => best = Some(result),
+                _ => {}
+            }
+        }
     }
 
-    fn check(&self) -> Result<(), AskError> {
-        let PeerRef::Ticket(ticket) = &self.node else { return Ok(()) };
-        if ticket.peers.is_empty() {
-            return Err(AskError::new(FailKind::NoAddress, "the ticket names no peer"));
+    /// Locates the nodes to query, and lets the endpoint use their hubs.
+    async fn candidates(&self, endpoint: &Endpoint) -> Result<Candidates, AskError> {
+        let (network, named) = self.location.resolve(endpoint, self.network.as_ref()).await?;
+        let hubs = Hubs::of(endpoint).filter(|_| network.is_private()).map(|of_endpoint| {
+            let kept = &mut self.memory().hubs;
+            let known = [Some(&self.hubs), kept.as_ref()].into_iter().flatten();
+            let known = known.into_iter().find(|it| it.is_same_preset(&of_endpoint)).cloned();
+            known.unwrap_or_else(|| kept.insert(of_endpoint.for_network()).clone())
+        });
+        if let Some(hubs) = &hubs {
+            hubs.set(&network, self.location.hubs().chain(hubs.own()));
+            Hubs::log_in(endpoint);
         }
-        // The ticket of a private network may predate its secret.
-        if !self.network.is_private() && ticket.network_tag != self.network.tag() {
-            let why = "the ticket is for another network: name it with `Target::with_network`, \
-                       or use `id-cli ticket --with-secret`";
-            return Err(AskError::new(FailKind::NotMember, why));
+        let of_ticket =
+            self.location.hubs().map(|it| EndpointAddr::new(it.id).with_ip_addr(it.addr));
+        let is_private = network.is_private();
+        let spares = of_ticket.filter(|_| is_private).chain(self.memory().spares.clone());
+        Ok(Candidates::new(Client::new(endpoint.clone()), (network, hubs), named, spares))
+    }
+
+    /// Keeps some `peers` to fall back to. Anyone can join an open network, and invent its list.
+    fn remember<'a>(
+        &self,
+        peers: impl IntoIterator<Item = &'a SignedAnnouncement>,
+        candidates: &Candidates,
+    ) {
+        if candidates.network.is_private() && !self.location.is_local() {
+            self.memory().spares = spares_among(peers, candidates);
         }
-        Ok(())
+    }
+
+    /// Adds the likely cause and its remedy to the error of a remote private network.
+    fn explain(&self, error: AskError, candidates: &Candidates) -> AskError {
+        let is_silence = matches!(error.kind, FailKind::Timeout | FailKind::NoAddress);
+        let lacks_hubs = candidates.hubs.is_none() && self.location.hubs().next().is_some();
+        let (kind, advice) = match error.kind {
+            _ if self.location.is_local() || !candidates.network.is_private() => return error,
+            FailKind::NotMember | FailKind::Refused => (error.kind, STALE_SECRET),
+            _ if candidates.hubs_refuse() => (FailKind::NotMember, STALE_SECRET),
+            kind if is_silence && lacks_hubs => (kind, UNUSED_HUBS),
+            _ => return error,
+        };
+        AskError::new(kind, format!("{advice} ({})", error.message))
+    }
+
+    /// Warns once if peers may have failed only because of the endpoint's preset.
+    fn warn_of_reach(&self, report: &CrawlReport, endpoint: &Endpoint) {
+        let failed =
+            report.peers.iter().filter(|it| matches!(it.status, PeerStatus::Failed { .. }));
+        let mut failed = failed.filter_map(|it| it.announcement.as_ref());
+        let mut all = report.peers.iter().filter_map(|it| it.announcement.as_ref());
+        let advice = match Hubs::of(endpoint) {
+            Some(_) => {
+                failed.any(|it| it.addrs.iter().any(|it| it.is_relay())).then_some(UNUSED_RELAYS)
+            }
+            None => (failed.next().is_some() && all.any(|it| it.tag(hub::TAG).is_some()))
+                .then_some(UNUSED_HUBS),
+        };
+        if let Some(advice) = advice
+            && !std::mem::replace(&mut self.memory().has_warned, true)
+        {
+            warn!(event = "preset_conflict", "{advice}");
+        }
     }
 
     fn may_use_n0(&self) -> bool {
-        let is_loopback =
-            |addr: &TransportAddr| matches!(addr, TransportAddr::Ip(it) if it.ip().is_loopback());
-        let is_local =
-            self.addrs().iter().all(|it| !it.is_empty() && it.addrs.iter().all(is_loopback));
-        !is_local && !self.network.is_private() && self.check().is_ok()
+        let is_open = |it: &Network| !it.is_private() && self.location.check(it).is_ok();
+        self.network.as_ref().is_some_and(is_open) && !self.location.is_on_this_machine()
+    }
+
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The table of one node.
+struct Table {
+    peers: Vec<SignedAnnouncement>,
+    /// Never [`Verdict::Failed`].
+    verdict: Verdict,
+    session: Session,
+}
+
+impl Table {
+    async fn read(mut node: StartNode, started: Instant) -> Result<Self, AskError> {
+        node.await_table(JOIN_TIMEOUT.saturating_sub(started.elapsed())).await;
+        match (node.list().await, node.session().cloned()) {
+            ((_, Verdict::Failed(error)), _) => Err(error),
+            ((peers, verdict), Some(session)) => Ok(Self { peers, verdict, session }),
+            (_, None) => Err(AskError::new(FailKind::Lost, "the connection was closed")),
+        }
     }
 }
 
 impl Preset for &Target {
     fn apply(self, builder: Builder) -> Builder {
-        let relays: RelayMap =
-            self.addrs().iter().flat_map(|it| it.relay_urls().cloned()).collect();
+        let addrs = self.location.peer().map(PeerRef::addrs).unwrap_or_default();
+        let urls = addrs.iter().flat_map(EndpointAddr::relay_urls).filter(|it| !hub::is_hub(it));
+        let urls: Vec<_> = urls.cloned().collect();
+        let builder = self.location.key().into_iter().fold(builder, Builder::secret_key);
         let builder = builder.portmapper_config(PortmapperConfig::Disabled);
         let builder = match self.may_use_n0() {
             true => presets::N0.apply(builder),
-            false if relays.is_empty() && self.network.is_private() => {
+            false if urls.is_empty() && self.network.as_ref().is_none_or(Network::is_private) => {
                 return self.hubs.apply(builder);
             }
-            false if relays.is_empty() => {
+            false if urls.is_empty() => {
                 return builder.relay_mode(RelayMode::Disabled).crypto_provider(crypto_provider());
             }
-            false => builder.relay_mode(RelayMode::Custom(relays)),
+            false => builder.relay_mode(RelayMode::custom(urls)),
         };
         #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
         let builder = builder.ca_tls_config(
@@ -227,6 +374,9 @@ mod tests {
             (id.to_string(), true),
             (ticket(&Network::public(), None), true),
             (format!("{id}@127.0.0.1:1"), false),
+            ("seed.example:4433".to_owned(), true),
+            ("127.0.0.1:4433".to_owned(), false),
+            (format!("{id}@localhost"), false),
             (ticket(&office, None), false),
             (ticket(&office, Some(office.invitation())), false),
         ] {

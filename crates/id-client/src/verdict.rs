@@ -5,7 +5,8 @@
 use std::{fmt, pin::pin, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use id_proto::{SignedAnnouncement, StatusReport, iroh_base::EndpointAddr};
+use id_proto::{NetworkTag, SignedAnnouncement, StatusReport, iroh_base::EndpointAddr};
+use serde::{Serialize, Serializer, ser::SerializeStruct};
 
 use crate::{
     AskError, Client, CrawlReport, CrawledPeer, FailKind, MAX_ENTRIES, PeerStatus, Session,
@@ -15,6 +16,9 @@ use crate::{
 
 /// Origin: a join takes a few round trips, and a node serves many more requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long this machine's node may refuse a secret while it changes to another. Origin: it waits
+/// 2 s for its disk.
+const SWITCH_TIME: Duration = Duration::from_secs(4);
 /// Timeout of each request before a crawl. Origin: a first connection through a relay.
 const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of a crawl's start nodes whose standing is requested. Origin: a guess; one with a
@@ -152,6 +156,45 @@ impl fmt::Display for Verdict {
             }
             Self::Failed(it) => write!(f, "no node has sent a list: {it}"),
         }
+    }
+}
+
+/// Serialises as `complete`, the node's `standing` if that is the reason, and the `reason` as text.
+impl Serialize for Verdict {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("Verdict", 3)?;
+        fields.serialize_field("complete", &self.is_complete())?;
+        fields.serialize_field("standing", &self.standing().map(|it| it.state.as_str()))?;
+        fields.serialize_field("reason", &(!self.is_complete()).then(|| self.to_string()))?;
+        fields.end()
+    }
+}
+
+/// Decides whether to repeat a query, which this machine's node may refuse while it changes its secret.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct SecretSwitch {
+    /// The last secret that was refused, and since when.
+    refused: Option<(NetworkTag, Instant)>,
+}
+
+impl SecretSwitch {
+    /// Returns whether a repetition may give a complete list, and pauses if so. `secret` is the one
+    /// that was used, if the next query will read it from the node's data directory again.
+    pub async fn retries(&mut self, verdict: &Verdict, secret: Option<NetworkTag>) -> bool {
+        let may_help = match (verdict, secret) {
+            (Verdict::Failed(error) | Verdict::Truncated(error), Some(secret)) => {
+                self.refused.take_if(|(refused, _)| *refused != secret);
+                let (_, since) = self.refused.get_or_insert((secret, Instant::now()));
+                matches!(error.kind, FailKind::NotMember | FailKind::Refused | FailKind::Lost)
+                    && since.elapsed() < SWITCH_TIME
+            }
+            _ => verdict.is_joining(),
+        };
+        if may_help {
+            sleep(POLL_INTERVAL).await;
+        }
+        may_help
     }
 }
 

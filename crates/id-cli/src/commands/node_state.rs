@@ -7,22 +7,17 @@ use std::{
 };
 
 use id_client::{
-    AskError, Client, FailKind, Standing, StartNode, Verdict,
+    AskError, Client, SecretSwitch, Standing, StartNode, Verdict,
     id_proto::{NetworkTag, PeerState, StatusReport, iroh_base::EndpointAddr},
 };
 use id_render::{Absence, GonePeer, sanitize, text};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{
     context::CommandContext, doctor::hub_advice, exit::CliError, local_node::LocalNode,
     relays::Relays, stderr,
 };
 
-/// How long this machine's node may refuse a secret while it changes to another. Origin: it waits
-/// 2 s for its disk.
-const SWITCH_TIME: Duration = Duration::from_secs(4);
-/// Delay before a query is repeated. Origin: a guess; a save of the keyring.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a wait lasts before it is mentioned. Origin: people start to wonder.
 const QUIET_TIME: Duration = Duration::from_secs(2);
 
@@ -54,13 +49,17 @@ pub(super) struct TableWait {
     pub(super) started: Instant,
     limit: Duration,
     prints_note: bool,
-    /// The last secret that was refused, and since when.
-    refused: Option<(NetworkTag, Instant)>,
+    switch: SecretSwitch,
 }
 
 impl TableWait {
     pub(super) fn new(timeout: Duration, prints_note: bool) -> Self {
-        Self { started: Instant::now(), limit: timeout / 2, prints_note, refused: None }
+        Self {
+            started: Instant::now(),
+            limit: timeout / 2,
+            prints_note,
+            switch: SecretSwitch::default(),
+        }
     }
 
     fn time_left(&self) -> Duration {
@@ -85,20 +84,7 @@ impl TableWait {
     /// Returns whether to query again after `verdict`, and pauses if so. `secret` is the one that was
     /// used, if the node is this machine's, so that the next query can follow a change.
     pub(super) async fn retries(&mut self, verdict: &Verdict, secret: Option<NetworkTag>) -> bool {
-        let may_help = match (verdict, secret) {
-            (Verdict::Failed(error) | Verdict::Truncated(error), Some(secret)) => {
-                self.refused.take_if(|(refused, _)| *refused != secret);
-                let (_, since) = self.refused.get_or_insert((secret, Instant::now()));
-                matches!(error.kind, FailKind::NotMember | FailKind::Refused | FailKind::Lost)
-                    && since.elapsed() < SWITCH_TIME
-            }
-            _ => verdict.is_joining(),
-        };
-        let retries = may_help && !self.time_left().is_zero();
-        if retries {
-            sleep(POLL_INTERVAL).await;
-        }
-        retries
+        !self.time_left().is_zero() && self.switch.retries(verdict, secret).await
     }
 }
 

@@ -28,6 +28,7 @@ mod services;
 mod stock_gossip;
 mod stream_flood;
 #[cfg(all(feature = "test-util", feature = "blobs"))]
+mod target;
 mod task_panics;
 mod validation;
 mod zero_rtt;

@@ -1,0 +1,182 @@
+//! Where a target's node is, and how each call finds it.
+
+use id_proto::{
+    Network, PeerRef,
+    hub::Hub,
+    iroh_base::{EndpointAddr, SecretKey, TransportAddr},
+};
+use iroh::Endpoint;
+
+use crate::{AskError, FailKind};
+
+/// The network of a call, and the nodes that its target names, or why none was found.
+type Resolved = (Network, Result<Vec<EndpointAddr>, AskError>);
+
+#[derive(Debug, Clone)]
+pub(super) enum Location {
+    Peer(PeerRef),
+    /// A name or address, which is resolved for each call.
+    #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+    Host(id_proto::Seed),
+    /// This machine's node, in this data directory or in the usual ones.
+    #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+    Local(Option<std::path::PathBuf>),
+}
+
+impl Location {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let peer = text.parse().map(Self::Peer);
+        #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+        let peer = peer.or_else(|error| crate::hosts::seed(text).map(Self::Host).ok_or(error));
+        peer.map_err(|error: id_proto::ParsePeerError| error.to_string())
+    }
+
+    pub(super) fn peer(&self) -> Option<&PeerRef> {
+        match self {
+            Self::Peer(peer) => Some(peer),
+            #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+            _ => None,
+        }
+    }
+
+    /// Returns the hubs that a ticket names.
+    pub(super) fn hubs(&self) -> impl Iterator<Item = Hub> {
+        self.peer().into_iter().flat_map(PeerRef::addrs).flat_map(Hub::all_in)
+    }
+
+    pub(super) fn is_local(&self) -> bool {
+        match self {
+            #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+            Self::Local(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Returns whether the node is local, or has only loopback addresses.
+    pub(super) fn is_on_this_machine(&self) -> bool {
+        let is_loopback =
+            |addr: &TransportAddr| matches!(addr, TransportAddr::Ip(it) if it.ip().is_loopback());
+        match self {
+            Self::Peer(peer) => peer
+                .addrs()
+                .iter()
+                .cloned()
+                .map(id_proto::hub::without_hubs)
+                .all(|it| !it.is_empty() && it.addrs.iter().all(is_loopback)),
+            #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+            Self::Host(seed) => {
+                seed.host.ip().map_or(seed.host.host() == "localhost", |ip| ip.is_loopback())
+            }
+            #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+            Self::Local(_) => true,
+        }
+    }
+
+    /// Returns the key that this machine's node admits, if it has an allow list.
+    pub(super) fn key(&self) -> Option<SecretKey> {
+        match self {
+            #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+            Self::Local(dir) => crate::local::LocalNode::find(dir.as_deref()).ok()?.key(),
+            _ => None,
+        }
+    }
+
+    /// Fails if a ticket names no peer, or another network.
+    pub(super) fn check(&self, network: &Network) -> Result<(), AskError> {
+        let Some(PeerRef::Ticket(ticket)) = self.peer() else { return Ok(()) };
+        if ticket.peers.is_empty() {
+            return Err(AskError::new(FailKind::NoAddress, "the ticket names no peer"));
+        }
+        // The ticket of a private network may predate its secret.
+        if !network.is_private() && ticket.network_tag != network.tag() {
+            let why = "the ticket is for another network: name it with `Target::with_network`, \
+                       or use `id-cli ticket --with-secret`";
+            return Err(AskError::new(FailKind::NotMember, why));
+        }
+        Ok(())
+    }
+
+    /// Finds the nodes. `network` is `None` only for this machine's node, which knows its own.
+    #[cfg_attr(all(target_family = "wasm", target_os = "unknown"), expect(unused_variables))]
+    pub(super) async fn resolve(
+        &self,
+        endpoint: &Endpoint,
+        network: Option<&Network>,
+    ) -> Result<Resolved, AskError> {
+        let given = network.cloned().unwrap_or_else(Network::public);
+        self.check(&given)?;
+        let nodes = match self {
+            Self::Peer(peer) => Ok(peer.addrs().to_vec()),
+            #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+            Self::Host(seed) => native::host(endpoint, &given, seed).await.map(|it| vec![it]),
+            #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+            Self::Local(dir) => {
+                let (dir, network) = (dir.clone(), network.cloned());
+                let found =
+                    tokio::task::spawn_blocking(move || native::local(dir.as_deref(), network));
+                let (network, node) =
+                    found.await.map_err(|error| AskError::new(FailKind::Internal, error))??;
+                return Ok((network, Ok(vec![node])));
+            }
+        };
+        Ok((given, nodes))
+    }
+}
+
+#[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+mod native {
+    use std::path::Path;
+
+    use id_proto::Seed;
+
+    use super::{AskError, Endpoint, EndpointAddr, FailKind, Network};
+    use crate::{
+        Client,
+        hosts::{ProbeError, resolve_seed},
+        local::{LocalNode, last_network},
+    };
+
+    pub(super) async fn host(
+        endpoint: &Endpoint,
+        network: &Network,
+        seed: &Seed,
+    ) -> Result<EndpointAddr, AskError> {
+        let prove = |network: &Network, id, addr| {
+            let client = Client::new(endpoint.clone()).with_network(network.clone());
+            let proof = client.authenticate(EndpointAddr::new(id).with_ip_addr(addr));
+            async move { proof.await.map_err(|it| ProbeError::of_authentication(id, it.kind)) }
+        };
+        let node = resolve_seed(endpoint, network, seed, prove).await;
+        node.map_err(|error| AskError::new(error.kind, format!("{}: {}", seed.host, error.message)))
+    }
+
+    /// Returns the network and the address of this machine's node. Blocks.
+    pub(super) fn local(
+        dir: Option<&Path>,
+        network: Option<Network>,
+    ) -> Result<(Network, EndpointAddr), AskError> {
+        let node =
+            LocalNode::find(dir).map_err(|error| AskError::new(FailKind::NoAddress, error))?;
+        let (Some(dir), Some(runtime)) = (&node.data_dir, &node.runtime) else {
+            let place = node.data_dir.iter().map(|it| format!(" (looked into {})", it.display()));
+            let why = format!("no node runs on this machine{}", place.collect::<String>());
+            return Err(AskError::new(FailKind::NoAddress, why));
+        };
+        let open = Network::open(&runtime.topic).ok().filter(|it| node.is_in(it));
+        let network = match network.or(open) {
+            Some(network) => network,
+            None => {
+                let saved = last_network(dir).map_err(|error| error.to_string());
+                let saved = saved.and_then(|it| it.ok_or_else(|| "it has saved none".to_owned()));
+                saved.and_then(|it| it.network().map_err(|it| it.to_string())).map_err(|why| {
+                    let why = format!(
+                        "cannot read the secret of this machine's node ({why}): run this program as \
+                         the node's user, or give it a ticket"
+                    );
+                    AskError::new(FailKind::NotMember, why)
+                })?
+            }
+        };
+        Ok((node.with_saved_secrets(network), runtime.endpoint_addr()))
+    }
+}
