@@ -4,6 +4,7 @@
 //! measured with. It is no part of what we publish: only
 //! here may a mainline server, a hostile one, or somebody else's peer live.
 
+mod client;
 #[cfg(target_os = "linux")]
 mod crowd;
 mod dead_writer;
@@ -47,6 +48,8 @@ enum Command {
     Dial(dial::Dial),
     /// Prints the names that id-client's `Target` lists, and ends
     List(list::List),
+    /// Runs a program on the libraries that reads commands from stdin
+    Client(client::LastingClient),
     /// Runs a host without the secret that poses as a member
     Impostor(impostor::Impostor),
     /// Runs a peer of a release to come
@@ -84,6 +87,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Member(member) => member.run().await,
         Command::Dial(dial) => dial.run().await,
         Command::List(list) => list.run().await,
+        Command::Client(client) => client.run().await,
         Command::Impostor(host) => host.run().await,
         Command::NewerPeer(peer) => peer.run().await,
         Command::Relay(relay) => relay.run().await,

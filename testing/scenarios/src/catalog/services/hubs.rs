@@ -2,6 +2,7 @@
 
 pub(crate) mod costs;
 pub(crate) mod histories;
+pub(crate) mod programs;
 
 use std::{
     io::{Read, Write},
