@@ -37,8 +37,8 @@ pub fn pending_enrolment(data_dir: &Path) -> Option<PathBuf> {
     Some(data_dir.join(ENROLLING)).filter(|file| file.exists())
 }
 
-/// Reads the key with which local programs query a node that restricts its callers, from a directory that may belong to another user.
-/// Returns `None` if it is missing or unreadable.
+/// Reads the key with which local programs query a node that restricts its callers. The directory may
+/// belong to another user. Returns `None` if it is missing or unreadable.
 pub fn cli_key(data_dir: &Path) -> Option<SecretKey> {
     load_key(&data_dir.join(CLI_KEY)).ok().flatten()
 }

@@ -73,7 +73,7 @@ impl Candidates {
             match node.verdict() {
                 Verdict::Failed(error) => {
                     n_awaited -= usize::from(rank < n_named);
-                    is_refused |= rank < n_named && is_refusal(&error);
+                    is_refused |= is_refusal(&error);
                     errors.push((rank, error));
                 }
                 _ if rank < n_named => {

@@ -1,6 +1,6 @@
 //! id-client's `Target`, with real nodes.
 
-use id_node::id_client::{FailKind, PeerState, Target, id_proto::Network};
+use id_node::id_client::{FailKind, Limits, PeerState, Target, id_proto::Network};
 
 use crate::lab::{addr, all_know_all, fast, lab, private, through, until};
 
@@ -44,8 +44,14 @@ async fn private_target_falls_back_to_a_listed_member() {
 async fn local_target_fails_without_a_node() {
     lab(async |lab| {
         let dir = tempfile::tempdir().unwrap();
-        let error = Target::in_data_dir(dir.path()).list(&lab.endpoint().await).await.unwrap_err();
-        assert_eq!(error.kind, FailKind::NoAddress, "{error}");
+        let (target, endpoint) = (Target::in_data_dir(dir.path()), lab.endpoint().await);
+        // Programs spawn these calls, so they must be `Send`.
+        let calls = tokio::spawn(async move {
+            let (list, peers) = (target.list(&endpoint).await, target.peers(&endpoint).await);
+            [list.err(), peers.err(), target.crawl(&endpoint, Limits::default()).await.err()]
+        });
+        let kinds = calls.await.unwrap().map(|error| error.map(|it| it.kind));
+        assert_eq!(kinds, [Some(FailKind::NoAddress); 3]);
     })
     .await;
 }
