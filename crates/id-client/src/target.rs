@@ -3,6 +3,7 @@
 mod fallback;
 mod location;
 mod peer_list;
+mod table;
 
 use std::{
     str::FromStr,
@@ -24,9 +25,10 @@ pub use self::peer_list::{PeerInfo, PeerList};
 use self::{
     fallback::{Candidates, spares_among},
     location::Location,
+    table::{Scope, Table},
 };
 use crate::{
-    Hubs, PeerStatus, SecretSwitch, Session, StartNode, StopReason, Verdict,
+    Hubs, PeerStatus, SecretSwitch, StopReason, Verdict,
     client::Client,
     clock::{Instant, timeout},
     crawl::{CrawlReport, Crawler, Limits},
@@ -126,9 +128,10 @@ impl Target {
     /// # Errors
     ///
     /// Fails like [`Self::list`], and with [`FailKind::Incomplete`] if the list may lack peers, as
-    /// that of an isolated or revoked node does.
+    /// that of an isolated or revoked node does. Fails with [`FailKind::Busy`] if an endpoint keeps
+    /// calling more than once a second.
     pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<SignedAnnouncement>, AskError> {
-        let Table { peers, verdict, .. } = self.table(endpoint).await?;
+        let Table { peers, verdict, .. } = self.table(endpoint, Scope::Present).await?;
         match verdict {
             Verdict::Complete => Ok(peers),
             Verdict::Truncated(error) => Err(error),
@@ -138,15 +141,15 @@ impl Target {
 
     /// Returns the present and the gone peers, and whether that list is complete. Waits for up to 20 s
     /// while the node's table is filling. Among a ticket's nodes, one with a complete list is preferred.
+    /// A node serves each endpoint one list in two seconds, after a burst; further calls wait.
     ///
     /// # Errors
     ///
     /// Fails if no node responds, and with [`FailKind::NotMember`] if the nodes are in another network or
-    /// have changed their secret. Fails with [`FailKind::Busy`] if an endpoint keeps listing more than
-    /// once a second.
+    /// have changed their secret.
     pub async fn list(&self, endpoint: &Endpoint) -> Result<PeerList, AskError> {
-        let Table { peers, verdict, session } = self.table(endpoint).await?;
-        Ok(PeerList::read(peers, verdict, &session).await)
+        let Table { peers, states, verdict } = self.table(endpoint, Scope::WithGone).await?;
+        Ok(PeerList::new(peers, states, verdict))
     }
 
     /// Crawls the network from the node. [`Crawler`] has more options, and reports progress.
@@ -198,11 +201,11 @@ impl Target {
     }
 
     /// Reads a table, again while the node is joining or changes its secret.
-    async fn table(&self, endpoint: &Endpoint) -> Result<Table, AskError> {
+    async fn table(&self, endpoint: &Endpoint, scope: Scope) -> Result<Table, AskError> {
         let (started, mut switch) = (Instant::now(), SecretSwitch::default());
         loop {
             let mut candidates = self.candidates(endpoint).await?;
-            let result = self.best_table(&mut candidates, started).await;
+            let result = self.best_table(&mut candidates, scope, started).await;
             let verdict = match &result {
                 Ok(table) => table.verdict.clone(),
                 Err(error) => Verdict::Failed(error.clone()),
@@ -218,12 +221,15 @@ impl Target {
     async fn best_table(
         &self,
         candidates: &mut Candidates,
+        scope: Scope,
         started: Instant,
     ) -> Result<Table, AskError> {
         let mut best = None;
         loop {
             let result = match candidates.first_responding().await {
-                Ok((_, node)) => Table::read(node, started).await,
+                Ok((_, node)) => {
+                    Table::read(node, scope, JOIN_TIMEOUT.saturating_sub(started.elapsed())).await
+                }
                 Err(error) => return best.unwrap_or(Err(error)),
             };
             match (result, &best) {
@@ -309,25 +315,6 @@ impl Target {
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The table of one node.
-struct Table {
-    peers: Vec<SignedAnnouncement>,
-    /// Never [`Verdict::Failed`].
-    verdict: Verdict,
-    session: Session,
-}
-
-impl Table {
-    async fn read(mut node: StartNode, started: Instant) -> Result<Self, AskError> {
-        node.await_table(JOIN_TIMEOUT.saturating_sub(started.elapsed())).await;
-        match (node.list().await, node.session().cloned()) {
-            ((_, Verdict::Failed(error)), _) => Err(error),
-            ((peers, verdict), Some(session)) => Ok(Self { peers, verdict, session }),
-            (_, None) => Err(AskError::new(FailKind::Lost, "the connection was closed")),
-        }
     }
 }
 

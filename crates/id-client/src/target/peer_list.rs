@@ -9,10 +9,7 @@ use id_proto::{
 };
 use serde::{Serialize, Serializer};
 
-use crate::{FailKind, Session, Verdict, clock::sleep};
-
-/// Pause after a node's rate limit has refused the second request. Origin: it allows one a second.
-const RATE_DELAY: Duration = Duration::from_secs(1);
+use crate::Verdict;
 
 /// The result of [`Target::list`](crate::Target::list).
 #[derive(Debug, Clone, Serialize)]
@@ -63,28 +60,8 @@ pub struct PeerInfo {
 }
 
 impl PeerList {
-    /// Completes a node's table with the states of its peers.
-    pub(super) async fn read(
-        table: Vec<SignedAnnouncement>,
-        mut verdict: Verdict,
-        session: &Session,
-    ) -> Self {
-        let mut states = session.states().await;
-        if states.as_ref().is_err_and(|it| it.kind == FailKind::Busy) {
-            sleep(RATE_DELAY).await;
-            states = session.states().await;
-        }
-        let states = states.unwrap_or_else(|error| {
-            if verdict.is_complete() && error.kind != FailKind::Unsupported {
-                verdict = Verdict::Truncated(error);
-            }
-            Vec::new()
-        });
-        Self::new(table, states, verdict)
-    }
-
     /// The table decides which peers are present, because the verdict is about the table.
-    fn new(
+    pub(super) fn new(
         table: Vec<SignedAnnouncement>,
         states: Vec<StatedPeer<SignedAnnouncement>>,
         verdict: Verdict,

@@ -29,7 +29,11 @@ async fn private_target_falls_back_to_a_listed_member() {
         let [first, second] = nodes;
         let text = format!("{}@{}", first.id(), addr(&first).ip_addrs().next().unwrap());
         let target = text.parse::<Target>().unwrap().with_network(private("apples"));
-        assert_eq!(target.list(&endpoint).await.unwrap().peers.len(), 2);
+        // The third list exceeds the node's rate limit, and waits.
+        for _ in 0..3 {
+            let list = target.list(&endpoint).await.unwrap();
+            assert_eq!((list.peers.len(), list.verdict.is_complete()), (2, true));
+        }
         let gone = first.id();
         first.shutdown().await;
         until(&second, "the leave", |view| view.entries.is_empty()).await;

@@ -1,0 +1,63 @@
+//! One reading of a node's table.
+
+use std::time::Duration;
+
+use futures::future::OptionFuture;
+use id_proto::{SignedAnnouncement, StatedPeer};
+
+use crate::{AskError, FailKind, Session, StartNode, Verdict, clock::sleep};
+
+/// Pause after a node's rate limit has refused one of two requests. Origin: it allows one a second.
+const RATE_DELAY: Duration = Duration::from_secs(2);
+
+/// The peers that a caller wants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Present,
+    WithGone,
+}
+
+pub(super) struct Table {
+    pub(super) peers: Vec<SignedAnnouncement>,
+    /// The suspected and gone peers.
+    pub(super) states: Vec<StatedPeer<SignedAnnouncement>>,
+    /// Never [`Verdict::Failed`].
+    pub(super) verdict: Verdict,
+}
+
+impl Table {
+    /// Waits for at most `time` while the table is filling, and reads it.
+    pub(super) async fn read(
+        mut node: StartNode,
+        scope: Scope,
+        time: Duration,
+    ) -> Result<Self, AskError> {
+        node.await_table(time).await;
+        let mut table = Self::request(&node, scope).await;
+        if scope == Scope::WithGone && table.is_rate_limited() {
+            sleep(RATE_DELAY).await;
+            table = Self::request(&node, scope).await;
+        }
+        match table.verdict {
+            Verdict::Failed(error) => Err(error),
+            _ => Ok(table),
+        }
+    }
+
+    /// Sends both requests at once. A peer that came or went between them could be in neither response.
+    async fn request(node: &StartNode, scope: Scope) -> Self {
+        let states = node.session().filter(|_| scope == Scope::WithGone).map(Session::states);
+        let ((peers, mut verdict), states) = tokio::join!(node.list(), OptionFuture::from(states));
+        let states = states.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
+            if verdict.is_complete() && error.kind != FailKind::Unsupported {
+                verdict = Verdict::Truncated(error);
+            }
+            Vec::new()
+        });
+        Self { peers, states, verdict }
+    }
+
+    fn is_rate_limited(&self) -> bool {
+        matches!(&self.verdict, Verdict::Failed(it) | Verdict::Truncated(it) if it.kind == FailKind::Busy)
+    }
+}
