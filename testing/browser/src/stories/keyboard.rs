@@ -27,7 +27,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
 
 /// From the top: first what leads past the rest, then what is seen from left to right.
 async fn order(browser: &Browser) -> Result<usize> {
-    const ORDER: [&str; 12] = [
+    const ORDER: [&str; 11] = [
         "skip to the content",
         "machines",
         "search",
@@ -36,8 +36,8 @@ async fn order(browser: &Browser) -> Result<usize> {
         "address",
         "status",
         "seen",
-        "services",
-        "tags",
+        // No machine has a service or a tag, so these columns are omitted.
+        "blobs",
         "version",
         "node",
     ];
