@@ -137,7 +137,7 @@ fn describe(mut cargo: Command, rustdoc: &Path, dir: &Path) -> Result<()> {
             let name = inner.replace('-', "_");
             let mut crates = whole["external_crates"].as_object().into_iter().flatten();
             if crates.any(|(_, it)| it["name"] == *name) {
-                whole = joined(whole, load(inner)?, &name)?;
+                whole = joined(whole, load(inner)?)?;
             }
         }
         fs::write(description(dir, library), serde_json::to_vec(&whole)?)?;

@@ -21,22 +21,21 @@ const IDS: [&str; 9] = [
     "crate_root",
 ];
 
-/// `outer` with all items of `inner`, a crate called `name`.
-pub(super) fn joined(mut outer: Value, mut inner: Value, name: &str) -> Result<Value> {
+/// `outer` with all items of `inner`.
+pub(super) fn joined(mut outer: Value, mut inner: Value) -> Result<Value> {
     let first_free = ids(&outer)?.max().unwrap_or_default() + 1;
     renumber(&mut inner, &|id| id + first_free);
 
-    let paths = |library: &Value, of: Option<u64>| -> Result<HashMap<String, u64>> {
+    let paths = |library: &Value, is_own: bool| -> Result<Vec<(String, u64)>> {
         let paths = library["paths"].as_object().context("no paths")?.iter();
-        let own = paths.filter(|(_, item)| item["crate_id"].as_u64() == of);
-        own.map(|(id, item)| Ok((format!("{} {}", item["kind"], item["path"]), id.parse()?)))
+        paths
+            .filter(|(_, item)| (item["crate_id"] == 0) == is_own)
+            .map(|(id, item)| Ok((format!("{} {}", item["kind"], item["path"]), id.parse()?)))
             .collect()
     };
-    let crates = outer["external_crates"].as_object().context("no external crates")?;
-    let number = crates.iter().find(|(_, it)| it["name"] == name).map(|(number, _)| number);
-    let number = number.with_context(|| format!("it re-exports nothing of {name}"))?.parse()?;
-    let inside = paths(&inner, Some(0))?;
-    let moved = paths(&outer, Some(number))?.into_iter();
+    let inside: HashMap<_, _> = paths(&inner, true)?.into_iter().collect();
+    // Items are matched by path: a crate that was joined before has its own numbers for other crates.
+    let moved = paths(&outer, false)?.into_iter();
     let moved: HashMap<u64, u64> =
         moved.filter_map(|(path, id)| Some((id, *inside.get(&path)?))).collect();
     renumber(&mut outer, &|id| moved.get(&id).copied().unwrap_or(id));
@@ -114,7 +113,7 @@ mod tests {
         });
         let inner = library(items, paths, json!({}));
 
-        let joined = joined(outer, inner, "inner").unwrap();
+        let joined = joined(outer, inner).unwrap();
         let item = |id: &Value| &joined["index"][id.to_string()];
         let root = item(&joined["root"]);
         let export = item(&root["inner"]["module"]["items"][0]);
