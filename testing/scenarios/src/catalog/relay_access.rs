@@ -22,11 +22,12 @@ pub(super) fn proxy(world: &mut World) -> Result<Finding> {
     world.set_variable("RUST_LOG", "trace");
     meet(world, &relay)?;
     world.set_variable("ID_RELAY_TOKEN", "");
-    ensure!(world.cli(1, &["ping", "n02"])?.1 == Some(0), "id-cli doesn't reach its peer");
+    // `status` dials by itself, whereas `ping` would use the node's connection.
+    ensure!(world.cli(1, &["status", "n02"])?.1 == Some(0), "id-cli doesn't reach its peer");
     let report = world.doctor(1, &[])?;
     ensure!(report.exit_code == Some(0), "{}", report.json["cause"]);
     world.set_variable("NO_PROXY", ".lab.example");
-    let (_, code) = world.cli(1, &["ping", "n02", "--timeout", "2"])?;
+    let (_, code) = world.cli(1, &["status", "n02", "--timeout", "2"])?;
     ensure!(code != Some(0), "NO_PROXY is ignored");
     let logs = world.all_logs()?;
     let leaks = logs.lines().filter(|line| CREDENTIALS.iter().any(|it| line.contains(it)));

@@ -273,7 +273,7 @@ pub(crate) fn hub_lost(world: &mut World) -> Result<Finding> {
         took = reached_after(world, start, from, to)?;
         ping(&direct).context("the direct connection")?;
     }
-    world.expect(5, &["ping", "n06"], 0)?;
+    world.expect(5, &["status", "n06"], 0)?;
     Ok(Finding::took(took).noting(format!("hub {lost} was lost")))
 }
 
@@ -443,7 +443,7 @@ pub(crate) fn revoked(world: &mut World) -> Result<Finding> {
         Ok(counter(world, 1, "relay_refused")? > 0)
     })?;
     ensure!(!echoes(world, 3, 2) && echoes(world, 4, 2));
-    world.expect(4, &["ping", "n02"], 0)?;
+    world.expect(4, &["status", "n02"], 0)?;
     Ok(Finding::took(took))
 }
 
