@@ -37,6 +37,7 @@ fn check_seeds(seeds: Range<u64>, history_of: impl Fn(u64) -> History) {
     for mut history in seeds.clone().map(history_of) {
         let mut verdict = check(&history);
         if let (Err((broken, _)), 1) = (&verdict, seeds.end - seeds.start) {
+            report(&format!("shrinking a history that fails with {verdict:?}"));
             history = shrink(history, *broken);
             report("the smallest history:");
             verdict = check(&history);
