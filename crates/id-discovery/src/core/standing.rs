@@ -16,9 +16,6 @@ use super::{
 const SEARCH_TIME: Duration = Duration::from_secs(15);
 /// The same if only mDNS can find a peer. Origin: the first query is repeated after a second.
 const LOCAL_SEARCH_TIME: Duration = Duration::from_secs(2);
-/// How long after a restart the peers of the last run may still appear. The first table may be that
-/// of a node that has restarted too. Origin: the timeout of a dial.
-const REUNION_TIME: Duration = Duration::from_secs(10);
 
 const REJOIN: &str =
     "get an invitation from an operator's `id-cli invite`, stop the node, and run `id-node join`";
@@ -106,7 +103,7 @@ impl Listing<'_> {
             Some("fetching the table after an isolation")
         } else if view.is_fetching_first_table() {
             Some("fetching the table")
-        } else if self.now.mono < REUNION_TIME && view.has_presumed_loss() {
+        } else if self.channels.gossip && view.awaits_reunion(self.now.mono) {
             Some("searching for the peers of its last run")
         } else {
             self.is_changing_secret().then_some("the network is changing its secret")

@@ -114,7 +114,6 @@ impl Checker<'_> {
         while self.now() < end {
             if self.cluster.tick() {
                 self.update_truth();
-                self.end_readers_of_public_nodes();
             }
             for id in 0..self.pairs.len() {
                 if self.awake_since[id].is_some() {

@@ -16,6 +16,9 @@ const SECTION: &str = "network";
 /// The state of an item that holds the tag set of a gone peer. Earlier releases skip it. Live peers
 /// serve their sets again, so those are not saved.
 const TAG_SET: &str = "tags";
+/// The file's name for [`PeerState::Suspected`], which marks a peer that the node had not verified.
+/// Earlier releases skip it, and would otherwise show such a peer as lost.
+const UNVERIFIED: &str = "unverified";
 const MAX_BODY_LEN: usize = MAX_KNOWN * (MAX_SIGNED_LEN + MAX_STATE_LEN);
 const MAX_LEN: u64 = (MAX_BODY_LEN + 64) as u64;
 /// The format version, the first byte after the checksum.
@@ -56,7 +59,7 @@ pub(super) fn encode_saved<'a>(
     let mut body = vec![VERSION];
     for (network, peers) in &sections {
         let section = network.iter().map(|network| (SECTION, 0, &network.0[..]));
-        let peers = peers.iter().map(|(it, state, at)| (state.as_str(), at.as_secs(), it.bytes()));
+        let peers = peers.iter().map(|(it, state, at)| (name_of(*state), at.as_secs(), it.bytes()));
         for item in section.chain(peers) {
             body = postcard::to_extend(&item, body).expect("it encodes into memory");
         }
@@ -71,6 +74,14 @@ pub(super) fn encode_saved<'a>(
         }
     }
     with_checksum(&body)
+}
+
+fn name_of(state: PeerState) -> &'static str {
+    if state == PeerState::Suspected { UNVERIFIED } else { state.as_str() }
+}
+
+fn state_of(name: &str) -> Option<PeerState> {
+    if name == UNVERIFIED { Some(PeerState::Suspected) } else { PeerState::from_name(name) }
 }
 
 #[cfg(any(test, feature = "test-util"))]
@@ -94,7 +105,7 @@ fn decode_saved(bytes: &[u8], verified: &Verified<'_>) -> Option<Vec<SavedPeer>>
         if state == TAG_SET {
             sets.extend(TagSet::decode(original).map(|set| (set.digest(), set)));
         }
-        if let Some((peer, state)) = verified.decode(original).zip(PeerState::from_name(state)) {
+        if let Some((peer, state)) = verified.decode(original).zip(state_of(state)) {
             let network = section.unwrap_or(peer.network_tag);
             known.push((network, (peer, state, Duration::from_secs(since))));
         }
@@ -138,6 +149,16 @@ mod tests {
         let file = encode(known.iter().map(|(peer, state, since)| (peer, *state, *since)));
         assert_eq!(decode(&file).unwrap(), known);
         assert_eq!(decode(&encode([].into_iter())), Some(Vec::new()));
+    }
+
+    #[test]
+    fn earlier_releases_skip_unverified_peers() {
+        let known = [(peer(1), PeerState::Suspected, Duration::ZERO)];
+        let file = encode(known.iter().map(|(peer, state, since)| (peer, *state, *since)));
+        assert_eq!(decode(&file).unwrap(), known);
+        let body = &verify_checksum(&file).unwrap()[1..];
+        let (state, _) = postcard::take_from_bytes::<&str>(body).unwrap();
+        assert_eq!(PeerState::from_name(state), None);
     }
 
     #[test]

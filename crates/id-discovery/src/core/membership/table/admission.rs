@@ -82,6 +82,7 @@ impl Membership {
         let age = entry.age.saturating_add(now.mono - began.unwrap_or(now.mono));
         let verdict = self.admit_announcement(entry.announcement, Provenance::Synced(by), age, now);
         self.count_listed(&by, &author, verdict);
+        self.out.changed |= self.presence.on_listed(&author);
         match verdict {
             Verdict::Refused(_) if self.table.contains(&author) => {}
             Verdict::Refused(Refusal::Departed)

@@ -7,22 +7,24 @@
 //! Removed peers are shown as gone for a configurable time. Peers that have left or were revoked are
 //! then *retired*: no list shows them, but the node still knows why they are absent.
 
+mod known;
 mod missed_leaves;
 mod newcomers;
+mod reunion;
 mod snapshot;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use id_proto::{PeerState, SignedAnnouncement, SignedLeave, Source, iroh_base::PublicKey};
+use id_proto::{PeerState, SignedLeave, iroh_base::PublicKey};
 
 pub(crate) use self::snapshot::PresenceSnapshot;
 pub use self::snapshot::stated;
-use self::{missed_leaves::MissedLeaves, newcomers::Newcomers};
+use self::{missed_leaves::MissedLeaves, newcomers::Newcomers, reunion::Reunion};
 use crate::core::{
     AccessList, Peer, PeerEvent,
     failure_detector::{FailureDetector, FailureTimeout},
     make_room,
-    membership::{Entry, Membership, Moment, Now, Outbox, Removal, RetryPriority, Stats, Table},
+    membership::{Entry, Membership, Moment, Now, Outbox, Removal, Table},
 };
 
 /// How often an isolated node checks for further silent peers.
@@ -38,9 +40,6 @@ pub(crate) const REMEMBER_GONE: Duration = Duration::from_secs(72 * 3600);
 /// every 30 s.
 const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
 
-/// A peer of an earlier run or network: its announcement, its state, and the time since it went.
-type KnownPeer = (SignedAnnouncement, PeerState, Duration);
-
 /// A peer that is not present.
 #[derive(Debug, Clone)]
 pub(crate) struct GonePeer {
@@ -52,19 +51,12 @@ pub(crate) struct GonePeer {
     seen: Moment,
     /// The peer's leave, for nodes that have missed it.
     leave: Option<SignedLeave>,
-    /// Whether it is a peer of an earlier run that has merely not appeared in this one.
-    is_presumed: bool,
 }
 
 impl GonePeer {
     fn new(entry: Arc<Entry>, state: PeerState, since: Moment) -> Self {
         let seen = if state.is_missing() { last_sign_of_life(&entry, since) } else { since };
-        Self { entry, state, since, seen, leave: None, is_presumed: false }
-    }
-
-    fn from_known((announcement, state, age): KnownPeer, now: Duration) -> Self {
-        let (id, since) = (announcement.node_id, Moment::before(now, age));
-        Self::new(Arc::new(Entry::new(announcement, Source::Gossip, id, since)), state, since)
+        Self { entry, state, since, seen, leave: None }
     }
 
     /// Returns the peer as applications see it.
@@ -89,6 +81,7 @@ pub(in crate::core::membership) struct Presence {
     missed_leaves: MissedLeaves,
     /// Peers of an earlier run whose state is not yet known.
     earlier: Arc<GonePeers>,
+    reunion: Reunion,
     /// Empty unless claims are trusted, since a stranger can announce any name.
     newcomers: Newcomers,
     remember_for: Duration,
@@ -238,8 +231,14 @@ impl Presence {
             _ => {}
         }
         self.missed_leaves.on_return(&peer, &self.gone);
+        self.reunion.remove(&peer);
         self.forget(&peer);
         self.on_alive(&peer);
+    }
+
+    /// Records that a neighbour lists the peer. Returns whether anything has changed.
+    pub(in crate::core::membership) fn on_listed(&mut self, peer: &PublicKey) -> bool {
+        self.reunion.on_listed(peer)
     }
 
     /// Records a new identity, which replaces the gone peers of its name.
@@ -335,6 +334,7 @@ impl Presence {
     /// Applies the retention of gone peers, and expires the neighbour-limit notice. Returns whether
     /// anything has changed.
     pub(in crate::core::membership) fn expire(&mut self, now: Duration) -> bool {
+        self.reunion.expire(now);
         let is_recent = |it: &GonePeer| it.since.age(now) < self.remember_for;
         let old = self.gone.values().filter(|it| !is_recent(it));
         // The retention may have been extended.
@@ -372,7 +372,7 @@ impl Presence {
             if state == PeerState::Lost {
                 self.missed_leaves.want(peer.entry.node_id());
             }
-            self.remember(GonePeer { state, is_presumed: true, ..peer }, now);
+            self.remember(GonePeer { state, ..peer }, now);
         }
     }
 
@@ -383,6 +383,7 @@ impl Presence {
         new: &AccessList,
         now: Duration,
     ) {
+        self.reunion.retain(|peer| new.admits(peer));
         let all = self.earlier.values().chain(self.gone.values()).chain(self.retired.values());
         let is_affected = |it: &&GonePeer| {
             let peer = it.entry.node_id();
@@ -409,7 +410,12 @@ impl Presence {
         let out_of_reach = self.out_of_reach.iter().filter_map(|(peer, since)| {
             Some((*peer, GonePeer::new(table.get(peer)?.clone(), PeerState::OutOfReach, *since)))
         });
+        let is_excused = |peer: &PublicKey| {
+            let absent = self.gone.get(peer).or_else(|| self.retired.get(peer));
+            absent.is_some_and(|it| !it.state.is_missing())
+        };
         PresenceSnapshot {
+            reunion: self.reunion.deadlines().filter(|(peer, _)| !is_excused(peer)).collect(),
             suspects: suspects.collect(),
             out_of_reach: out_of_reach.collect(),
             gone: self.gone.clone(),
@@ -497,74 +503,6 @@ impl Membership {
         self.presence.remember_for = time;
         self.presence.expire(now.mono);
         self.out.changed = true;
-    }
-
-    /// Restores the peers of an earlier run. None expires yet, because the retention may still be
-    /// changed.
-    pub(crate) fn begin_with_known(&mut self, known: Vec<KnownPeer>, is_private: bool, now: Now) {
-        self.presence.trusts_claims = is_private;
-        for peer in self.admitted(known, now.mono) {
-            if peer.state.is_present() || peer.state == PeerState::OutOfReach {
-                Arc::make_mut(&mut self.presence.earlier).insert(peer.entry.node_id(), peer);
-            } else {
-                self.presence.remember(peer, now.mono);
-            }
-        }
-        self.resume_run(self.presence.earlier.len(), now);
-    }
-
-    /// Takes over the peers and counters of the network whose secret was replaced. Peers that have
-    /// not followed count as gone.
-    ///
-    /// Every identity is new to a new network, so the old one decides which peers were replaced.
-    pub(crate) fn inherit(&mut self, known: Vec<KnownPeer>, counted: &Stats, now: Now) {
-        self.out.stats = std::mem::take(&mut self.out.stats).plus(counted);
-        known.iter().for_each(|(announcement, ..)| self.inherit_tags(announcement, now));
-        for peer in self.admitted(known, now.mono) {
-            let id = peer.entry.node_id();
-            let is_news = self.presence.gone.get(&id).is_none_or(|here| {
-                (here.state == PeerState::Replaced) != (peer.state == PeerState::Replaced)
-                    || peer.state == PeerState::Revoked
-            });
-            if !self.table.contains(&id) && is_news {
-                let state = if peer.state.is_present() { PeerState::Lost } else { peer.state };
-                // A takeover loads no saved peers, through which a partition would heal.
-                if self.is_large() && state.is_missing() {
-                    let since = now.mono.saturating_sub(peer.since.age(now.mono));
-                    self.lose(peer.entry.clone(), RetryPriority::Member, since);
-                }
-                self.presence.remember(GonePeer { state, ..peer }, now.mono);
-                self.out.changed = true;
-            }
-        }
-    }
-
-    fn admitted(&self, mut known: Vec<KnownPeer>, now: Duration) -> Vec<GonePeer> {
-        known.retain(|(it, state, _)| {
-            it.node_id != self.me
-                && (*state == PeerState::Revoked || self.access.admits(&it.node_id))
-        });
-        known.into_iter().map(|it| GonePeer::from_known(it, now)).collect()
-    }
-
-    /// Returns the peers to persist for the next run, with their states and the time since each
-    /// went.
-    pub(crate) fn known(
-        &self,
-        now: Duration,
-    ) -> impl Iterator<Item = (&SignedAnnouncement, PeerState, Duration)> {
-        fn saved(it: &GonePeer, now: Duration) -> (&SignedAnnouncement, PeerState, Duration) {
-            (&it.entry.announcement, it.state, it.since.age(now))
-        }
-        let gone = self.presence.gone.values().chain(self.presence.earlier.values());
-        let gone = gone.map(move |it| saved(it, now));
-        let is_known = |entry: &&Arc<Entry>| self.is_private() || entry.verified.is_some();
-        let here = self.table.iter().filter(is_known).map(move |entry| {
-            let out_of_reach = self.presence.out_of_reach.get(&entry.node_id());
-            let state = out_of_reach.map_or(PeerState::Here, |_| PeerState::OutOfReach);
-            (&entry.announcement, state, out_of_reach.map_or(Duration::ZERO, |at| at.age(now)))
-        });
-        gone.chain(here).chain(self.presence.retired.values().map(move |it| saved(it, now)))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads each host's tables at every tick, as scripts and programs would.
 //!
 //! The invariant: an answer that claims success has every peer that the host has listed before, and
-//! that has stayed up and reachable. In a private network, that includes the host's earlier runs.
+//! that has stayed up and reachable. That includes the host's earlier runs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::{
 /// A script on one host, which outlives the restarts of its node.
 #[derive(Clone)]
 pub(super) struct Reader {
-    /// The peers that it has seen, except for those whose absence was excused since.
+    /// The peers that the script has seen. A peer is removed again when its absence is excused.
     expected: Vec<bool>,
     /// Since when the host could have dialled each peer, whether or not its node ran.
     pub(super) routes: Vec<Option<Duration>>,
@@ -71,17 +71,6 @@ impl Checker<'_> {
             }
         }
         Ok(())
-    }
-
-    /// In a public network, the first lists after a restart may be short, which the manual states as
-    /// a limit. So a reader ends with its node there.
-    pub(super) fn end_readers_of_public_nodes(&mut self) {
-        if self.cluster.networks.all[0].is_private {
-            return;
-        }
-        for host in self.cluster.hosts.iter().filter(|it| it.process.is_none()) {
-            self.readers[host.id] = Reader::new(self.pairs.len());
-        }
     }
 
     /// A host that doubted its list forever would keep the invariant too.

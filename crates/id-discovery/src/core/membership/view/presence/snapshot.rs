@@ -20,6 +20,8 @@ pub(crate) struct PresenceSnapshot {
     pub(super) gone: Arc<GonePeers>,
     pub(super) retired: Arc<GonePeers>,
     pub(super) earlier: Arc<GonePeers>,
+    /// The missing peers of the last run, and until when each is awaited.
+    pub(super) reunion: Vec<(PublicKey, Duration)>,
     pub(super) has_synced: bool,
     pub(super) has_ever_synced: bool,
     pub(super) neighbour_limit: Option<PublicKey>,
@@ -48,7 +50,11 @@ impl PresenceSnapshot {
             let peers = peers.filter(|&(peer, _)| is_absent(peer) && !gone.contains_key(peer));
             Arc::new(peers.map(|(peer, it)| (*peer, it.clone())).collect())
         };
+        let reunion = all.iter().flat_map(|it| &it.reunion).filter(|&(peer, _)| {
+            is_absent(peer) && gone.get(peer).is_none_or(|it| it.state.is_missing())
+        });
         Self {
+            reunion: reunion.copied().collect(),
             suspects: suspects.filter(|it| is_suspected(it.0)).map(|(it, at)| (*it, *at)).collect(),
             out_of_reach: GonePeers::new(),
             earlier: merge(|it| &it.earlier),
@@ -122,9 +128,9 @@ impl View {
         !self.isolated && !self.neighbours.is_empty() && !self.knowledge.presence.has_ever_synced
     }
 
-    /// Returns whether a peer of an earlier run counts as lost only because the first table lacked it.
-    pub(crate) fn has_presumed_loss(&self) -> bool {
-        self.gone_unsorted().any(|it| it.is_presumed && it.state == PeerState::Lost)
+    /// Returns whether a peer of the last run is missing, and may still appear.
+    pub(crate) fn awaits_reunion(&self, now: Duration) -> bool {
+        self.knowledge.presence.reunion.iter().any(|(_, until)| now < *until)
     }
 
     /// Returns the peers of an earlier run that have neither appeared nor been found missing.
