@@ -106,6 +106,11 @@ impl Verdict {
             matches!(report.stopped_by, Some(StopReason::Timeout | StopReason::Interrupted));
         // A cached response was judged when it was saved, and its node need not run any more.
         let is_cached = peer.dialled.is_empty();
+        // A node may stop, or change its secret, during a long crawl. Its list then stands if it is
+        // as long as the table that the node had called complete just before.
+        let is_vouched_for = before.zip(peer.told).is_some_and(|(node, told)| {
+            node.verdict.is_complete() && told.n_peers >= node.table_size
+        });
         let verdict = match before {
             Some(node) if is_out_of_time => node.verdict(),
             Some(node) if node.session().is_some() || is_cached => node.confirm().await,
@@ -115,7 +120,7 @@ impl Verdict {
             _ => StartNode::query(client, seed.clone()).await.verdict(),
         };
         match verdict {
-            Self::Failed(_) if is_cached => Self::Complete,
+            Self::Failed(_) if is_cached || is_vouched_for => Self::Complete,
             Self::Failed(error) => Self::Truncated(error),
             verdict => verdict,
         }
@@ -204,16 +209,18 @@ pub struct StartNode {
     client: Client,
     session: Option<Session>,
     verdict: Verdict,
+    /// The number of peers in the table at the time of the verdict.
+    table_size: u64,
 }
 
 impl StartNode {
     /// Connects to `node`, and requests its standing. The verdict has any error.
     pub async fn query(client: &Client, node: EndpointAddr) -> Self {
-        let (verdict, session) = match client.connect(node).await {
+        let ((verdict, table_size), session) = match client.connect(node).await {
             Ok(session) => (request_verdict(client, &session).await, Some(session)),
-            Err(error) => (Verdict::Failed(error), None),
+            Err(error) => ((Verdict::Failed(error), 0), None),
         };
-        Self { client: client.clone(), session, verdict }
+        Self { client: client.clone(), session, verdict, table_size }
     }
 
     /// Like [`Self::query`], but an absent node costs little of the `timeout` of a crawl.
@@ -231,8 +238,8 @@ impl StartNode {
             sleep(POLL_INTERVAL).await;
             match request_verdict(&self.client, session).await {
                 // A node is at its busiest while it fills its table.
-                Verdict::Failed(error) if error.kind == FailKind::Timeout => {}
-                verdict => self.verdict = verdict,
+                (Verdict::Failed(error), _) if error.kind == FailKind::Timeout => {}
+                judged => (self.verdict, self.table_size) = judged,
             }
         }
     }
@@ -247,16 +254,13 @@ impl StartNode {
         self.session.as_ref().filter(|_| !matches!(self.verdict, Verdict::Failed(_)))
     }
 
-    /// Returns the verdict on a list that was read since the last request.
+    /// Returns the verdict on a list that was read since the last request. If this request fails,
+    /// the node may have served the list while it was leaving the network of the client's secret.
     pub async fn confirm(&self) -> Verdict {
         let Some(session) = self.session().filter(|_| self.verdict.is_complete()) else {
             return self.verdict();
         };
-        match request_verdict(&self.client, session).await {
-            // The node may have stopped, or changed its secret, during a long crawl.
-            Verdict::Failed(_) => Verdict::Complete,
-            verdict => verdict,
-        }
+        request_verdict(&self.client, session).await.0
     }
 
     /// Returns the verified announcements of the node and its peers, and the verdict on them.
@@ -271,15 +275,22 @@ impl StartNode {
                 Err(error) => return (peers, Verdict::of_partial(error)),
             }
         }
-        (peers, self.confirm().await)
+        match self.confirm().await {
+            Verdict::Failed(error) => (peers, Verdict::Truncated(error)),
+            verdict => (peers, verdict),
+        }
     }
 }
 
-async fn request_verdict(client: &Client, session: &Session) -> Verdict {
+/// Returns the verdict on the node's table, and the size of that table.
+async fn request_verdict(client: &Client, session: &Session) -> (Verdict, u64) {
     match session.status().await {
-        Ok(status) => Verdict::of_status(status, client.has_other_secrets()),
+        Ok(status) => {
+            let table_size = status.table_size;
+            (Verdict::of_status(status, client.has_other_secrets()), table_size)
+        }
         // Another implementation may serve only its table.
-        Err(error) if error.kind == FailKind::Unsupported => Verdict::Complete,
-        Err(error) => Verdict::Failed(error),
+        Err(error) if error.kind == FailKind::Unsupported => (Verdict::Complete, 0),
+        Err(error) => (Verdict::Failed(error), 0),
     }
 }

@@ -8,3 +8,4 @@ mod names;
 mod real;
 mod rotation;
 mod server;
+mod verdicts;

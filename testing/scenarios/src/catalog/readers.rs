@@ -6,7 +6,10 @@
 use std::{
     ops::Range,
     process::Command,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::Duration,
 };
@@ -63,6 +66,17 @@ const SURFACES: [(&str, &str); 9] = [
     ),
 ];
 
+/// The current step of the history, for the report of a short answer.
+static STEP: Mutex<&str> = Mutex::new("the start");
+
+fn step() -> &'static str {
+    *STEP.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn begin(step: &'static str) {
+    *STEP.lock().unwrap_or_else(PoisonError::into_inner) = step;
+}
+
 /// What happens during a history.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Work {
@@ -108,8 +122,10 @@ pub(crate) fn history(world: &mut World, n_revocations: usize, work: Work) -> Re
     let lists = lists(world)?.split_off(n_earlier);
     let mut n_all = lists.iter().filter(|it| n_missing(it, &names) > 0).count();
     let mut note = format!("Discovery: {} different lists, {n_all} short", lists.len());
-    for Reader { label, n_complete, n_refused, n_short, .. } in threads.iter().flatten() {
+    for Reader { label, n_complete, n_refused, short, .. } in threads.iter().flatten() {
+        let n_short = short.len();
         note += &format!("\n{label}: {n_complete} complete, {n_refused} refused, {n_short} short");
+        short.iter().take(3).for_each(|it| note += &format!("\n  {it}"));
         n_all += n_short;
     }
     Ok(Finding::count(n_all).noting(note))
@@ -134,8 +150,10 @@ fn perform(world: &mut World, n_revocations: usize, work: Work) -> Result<()> {
     let last = world.n_hosts();
     for round in 0..n_revocations {
         let name = format!("stolen-{round}");
+        begin("a join");
         world.start(last, &["join", &invitation(world, OPERATOR, &["--name", &name])?])?;
         await_agreement(world, &world.running())?;
+        begin("a revocation");
         world.expect(OPERATOR, &["revoke", &name, "--timeout", "60"], 0)?;
         expect_refusal(world, last)?;
         world.forget(last)?;
@@ -144,10 +162,13 @@ fn perform(world: &mut World, n_revocations: usize, work: Work) -> Result<()> {
         return Ok(());
     }
     for step in ["add", "use", "remove"] {
+        begin(step);
         world.expect(OPERATOR, &["secret", step, "--timeout", "60"], 0)?;
     }
+    begin("the reload");
     world.reload(PATIENT)?;
     for is_crash in [false, true] {
+        begin(if is_crash { "the crash" } else { "the restart" });
         if is_crash {
             world.kill(&[PATIENT])
         } else {
@@ -156,11 +177,13 @@ fn perform(world: &mut World, n_revocations: usize, work: Work) -> Result<()> {
         world.start(PATIENT, &[])?;
         await_agreement(world, &world.running())?;
     }
+    begin("the isolation");
     world.cut(&[PATIENT])?;
     until("the isolated node lists no peer", || {
         Ok(world.document(PATIENT, &["status"])?["status"]["table_size"] == 0)
     })?;
     expect_refusal(world, PATIENT)?;
+    begin("the recovery");
     world.heal(&[PATIENT])?;
     await_agreement(world, &world.running())
 }
@@ -181,7 +204,8 @@ struct Reader<'a> {
     names: &'a [String],
     n_complete: usize,
     n_refused: usize,
-    n_short: usize,
+    /// A description of each short answer.
+    short: Vec<String>,
 }
 
 impl<'a> Reader<'a> {
@@ -198,7 +222,7 @@ impl<'a> Reader<'a> {
             names.iter().map(|it| format!("{it}.node.office.internal ")).collect::<String>(),
         );
         let label = format!("{surface} on host {host}");
-        Self { label, script, names, n_complete: 0, n_refused: 0, n_short: 0 }
+        Self { label, script, names, n_complete: 0, n_refused: 0, short: Vec::new() }
     }
 
     /// Returns the number of missing databases, if the answer claims success.
@@ -211,10 +235,11 @@ impl<'a> Reader<'a> {
     }
 
     fn record(&mut self) -> Result<()> {
+        let began = step();
         match self.read()? {
             None => self.n_refused += 1,
             Some(0) => self.n_complete += 1,
-            Some(_) => self.n_short += 1,
+            Some(n) => self.short.push(format!("{n} missing, read from {began} to {}", step())),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 use std::{
     sync::{
         Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::{Duration, SystemTime},
 };
@@ -101,6 +101,9 @@ struct Shared {
     network: Network,
     announcement: SignedAnnouncement,
     items: Mutex<Vec<Vec<u8>>>,
+    /// The number of items that the next listing has, after which the server leaves the network.
+    last_listing: Mutex<Option<usize>>,
+    has_left: AtomicBool,
     n_connections: AtomicUsize,
     closes: mpsc::Sender<Option<u64>>,
 }
@@ -147,7 +150,15 @@ impl Server {
         let items = Mutex::new(vec![entry(&announcement, Source::Own)]);
         let (sender, closes) = mpsc::channel(16);
         let n_connections = AtomicUsize::new(0);
-        let shared = Shared { network, announcement, items, n_connections, closes: sender };
+        let shared = Shared {
+            network,
+            announcement,
+            items,
+            last_listing: Mutex::default(),
+            has_left: AtomicBool::default(),
+            n_connections,
+            closes: sender,
+        };
         let shared = Arc::new(shared);
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(endpoint.clone(), shared.clone(), role));
@@ -179,6 +190,12 @@ impl Server {
     /// Puts an item into the table.
     pub(crate) fn learn(&mut self, item: Vec<u8>) {
         self.shared.items.lock().unwrap().push(item);
+    }
+
+    /// Makes the next listing end after `n_items`, and refuses to report the status after it. A node
+    /// behaves like that while its network removes the client's secret.
+    pub(crate) fn leave_after_listing(&self, n_items: usize) {
+        *self.shared.last_listing.lock().unwrap() = Some(n_items);
     }
 
     pub(crate) fn n_connections(&self) -> usize {
@@ -224,12 +241,17 @@ impl Shared {
                 request.tx.send(self.whoami(is_member)).await.ok();
             }
             MetaMessage::Status(request) => {
-                let is_member = admits(request.proof.as_ref());
+                let is_member =
+                    admits(request.proof.as_ref()) && !self.has_left.load(Ordering::Relaxed);
                 let response = if is_member { self.status() } else { not_member() };
                 request.tx.send(response).await.ok();
             }
             MetaMessage::ListPeers(request) => {
                 assert!(admits(request.proof.as_ref()), "only members list peers in these tests");
+                if let Some(n_items) = *self.last_listing.lock().unwrap() {
+                    self.items.lock().unwrap().truncate(n_items);
+                    self.has_left.store(true, Ordering::Relaxed);
+                }
                 let n_items = self.items.lock().unwrap().len();
                 for first in (0..n_items).step_by(PAGE_LEN) {
                     request.tx.send(MetaResponse::Peers(self.page(first))).await.ok();
@@ -260,7 +282,7 @@ impl Shared {
     fn status(&self) -> MetaResponse {
         let report = StatusReport {
             uptime_secs: 1,
-            table_size: 0,
+            table_size: self.items.lock().unwrap().len() as u64 - 1,
             neighbours: vec![],
             isolated: true,
             channels: vec![],
