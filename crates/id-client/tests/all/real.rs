@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::server::{End, Script, Server, bind, frame, page};
-use futures::{StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use id_client::{
     AskError, Client, CrawlReport, Crawler, Depth, FailKind, Limits, MAX_ENTRIES, PathKind,
     PeerStatus, RejectReason, StopReason,
@@ -693,19 +693,21 @@ async fn node_of_another_network_is_an_error_until_that_is_named() {
 
 /// iroh forgets a peer after 60 s. If the runtime was not running then, it does so during the next dial.
 #[test]
-#[ignore = "long"]
 fn synchronous_program_dials_after_a_long_pause() {
     let background = tokio::runtime::Runtime::new().unwrap();
     let servers = background.block_on(network(1, &[]));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let endpoint = runtime.block_on(bind(None));
-    let dial = || {
-        runtime.block_on(async { Client::new(endpoint.clone()).connect(servers[0].addr()).await })
-    };
-    drop(dial().unwrap());
-    // The connection drains, and iroh's idle timer starts.
-    runtime.block_on(async { tokio::time::sleep(SHORT_TIMEOUT).await });
-    std::thread::sleep(Duration::from_secs(61));
-    dial().unwrap();
-    runtime.block_on(endpoint.close());
+    let client = Client::new(endpoint.clone());
+    runtime.block_on(async {
+        drop(client.connect(servers[0].addr()).await.unwrap());
+        // The connection drains in virtual time, and iroh's idle timer starts.
+        tokio::time::pause();
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        // This moves the clock at its first poll. A second poll would let iroh's timer fire early.
+        tokio::time::advance(Duration::from_secs(61)).now_or_never();
+        tokio::time::resume();
+        client.connect(servers[0].addr()).await.unwrap();
+        endpoint.close().await;
+    });
 }
