@@ -47,8 +47,8 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The hubs through which an endpoint reaches members behind NAT. Clones share their state.
 ///
 /// `&Hubs` is a preset for iroh's endpoint builder. It replaces the relays and turns port mapping off;
-/// the DNS resolver and any lookup services stay. Each network of `id-discovery` on that endpoint finds
-/// its hubs and keeps them current, and each [`Target`](crate::Target) adds those of its ticket. Dial
+/// the DNS resolver and any lookup services stay. `id-discovery` adds the current hubs of each network
+/// that the endpoint joins, and a [`Target`](crate::Target) adds the hubs that its ticket names. Dial
 /// peers by id: iroh contacts any relay in an address.
 ///
 /// iroh sees all hubs as one relay, `http://hubs.invalid/`, which is kept from lookup services. That

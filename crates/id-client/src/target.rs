@@ -73,7 +73,7 @@ pub struct Target {
 struct Memory {
     /// Members of the last complete list.
     spares: Vec<EndpointAddr>,
-    /// Its hubs, on the last endpoint that another preset has made.
+    /// The target's hubs on the last endpoint that was bound with another preset.
     hubs: Option<Hubs>,
     has_warned: bool,
 }

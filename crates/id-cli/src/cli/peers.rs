@@ -178,7 +178,7 @@ impl PeersArgs {
     }
 }
 
-/// The [`CRAWL_OPTIONS`] on the command line, even those with their default value.
+/// The [`CRAWL_OPTIONS`] that the command line names. An option counts even if it is given its default.
 #[derive(Debug, Clone)]
 struct GivenOptions(Vec<&'static str>);
 

@@ -43,7 +43,7 @@ pub struct PeerInfo {
     pub agent: String,
     /// The number of files that it stores.
     pub blob_count: u64,
-    /// Its tags, without those that announce its services.
+    /// The peer's tags. The `svc.` tags appear in `services` instead.
     pub tags: BTreeMap<String, String>,
     /// Whether `tags` and `services` are complete. A node fetches large tags a moment after the rest.
     pub has_all_tags: bool,

@@ -173,8 +173,8 @@ impl Search<'_> {
     }
 }
 
-/// Replaces the crawl's routes by those of this machine's node. The crawl's connections end before
-/// hole punching, so a relayed one says nothing about the node's path.
+/// Shows the routes of this machine's node in place of the crawl's routes. The crawl's connections end
+/// before hole punching, so a relayed connection says nothing about the node's path.
 fn show_routes(document: &mut Document, routes: &[PeerRoute]) {
     let routes: BTreeMap<_, _> =
         routes.iter().map(|it| (it.peer.to_string(), Route::from(*it))).collect();
