@@ -43,7 +43,8 @@ fn merge_setting(
         merged.put_into(&mut items);
     }
     // An empty `allow` would admit all nodes, although its flag is given.
-    if items == wanted || items.is_empty() && (setting.is_set)(flags) {
+    let would_open = setting.key == "allow" && items.is_empty() && (setting.is_set)(flags);
+    if items == wanted || would_open {
         return Ok(flags.clone());
     }
     let mut layer = Layer::default();
@@ -63,6 +64,7 @@ mod tests {
             ["tag = 'a=1'", "tag = 'a=1'", "", ""],
             ["tag = 'a=1,c=1'", "tag = 'a=3'", "tag = 'a=2,b=2,c=1'", "tag = 'a=3,b=2'"],
             ["service = 'ssh=22'", "", "service = 'ssh=22,allow=a;web=80'", "service = 'web=80'"],
+            ["service = 'db=1;web=2'", "service = 'db=1'", "service = 'web=2'", ""],
             ["allow = 'a,b'", "allow = 'a'", "allow = 'b'", "allow = 'a'"],
             ["deny = 'a'", "deny = ''", "deny = 'a,b'", "deny = ''"],
             ["", "no-relay = true", "relay = 'default'", "no-relay = true"],
