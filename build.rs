@@ -1,19 +1,20 @@
-//! Makes the installed programs smaller in memory, as far as the linker and the C library allow.
+//! Makes the installed programs smaller in memory, if the linker allows it.
 
 use std::{env, fs, path::Path, process::Command};
 
-/// The first folds identical functions, which generic code has many of. The second packs the 2 MB of
-/// relocations that each start reads; it needs glibc 2.36.
-const LINK_ARGS: [&str; 2] = ["-Wl,--icf=all", "-Wl,-z,pack-relative-relocs"];
+/// Folds identical functions, which generic code has many of.
+///
+/// `-z pack-relative-relocs` would save up to 2 MiB more, but the programs would then need glibc 2.36,
+/// and could not be copied from Debian 12 to Ubuntu 22.04.
+const LINK_ARG: &str = "-Wl,--icf=all";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let var = |name| env::var(name).unwrap_or_default();
     // The probe has to run on this machine.
-    if var("HOST") == var("TARGET") && var("TARGET").ends_with("-linux-gnu") {
-        for arg in LINK_ARGS.into_iter().filter(|arg| is_supported(arg).unwrap_or(false)) {
-            println!("cargo::rustc-link-arg-bins={arg}");
-        }
+    let is_native = var("HOST") == var("TARGET") && var("TARGET").ends_with("-linux-gnu");
+    if is_native && is_supported(LINK_ARG).unwrap_or(false) {
+        println!("cargo::rustc-link-arg-bins={LINK_ARG}");
     }
 }
 
