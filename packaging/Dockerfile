@@ -6,7 +6,7 @@
 # A node needs a UDP port on the host's address: --network host, or --publish 4433:4433/udp with
 # `--bind 0.0.0.0:4433 --advertise HOST`. The invitation to a private network comes as a file:
 #
-#   docker run … --volume /etc/id/invitation:/run/secrets/invitation:ro id-node \
+#   docker run … --volume /etc/id:/run/secrets:ro id-node \
 #     join --file /run/secrets/invitation
 
 FROM docker.io/library/rust:1.95-bookworm AS build

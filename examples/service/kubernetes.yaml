@@ -1,7 +1,5 @@
-# A node on each machine of a cluster. The image is that of packaging/Dockerfile.
-#
-#   id-cli invite --reusable --expires 90d > invitation    # on an operator
-#   kubectl create secret generic id-node --from-file=invitation
+# A node on each machine of a cluster. docs/deployment.md has the steps that build and push the image
+# of packaging/Dockerfile, put its name here, and create the secret with the invitation.
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,9 +31,17 @@ spec:
       # fsGroup makes the invitation readable. On a persistent volume it also changes the mode of
       # the keys, which the node restores.
       securityContext: { runAsUser: 65532, runAsNonRoot: true, fsGroup: 65532 }
+      # The kubelet creates the data directory for root.
+      initContainers:
+        - name: own-data
+          image: id-node:local
+          command: [sh, -c, "chown 65532:65532 /var/lib/id-node && chmod 700 /var/lib/id-node"]
+          securityContext: { runAsUser: 0, runAsNonRoot: false }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/id-node }
       containers:
         - name: id-node
-          image: id-node
+          image: id-node:local
           # In an IPv6 cluster, bind to [::].
           args: [join, --file=/run/secrets/id/invitation, "--bind=0.0.0.0:4433", "--http=0.0.0.0:9479", "--bootstrap-dns=id-node:4433", --no-mdns]
           env:
@@ -55,8 +61,8 @@ spec:
             - { name: data, mountPath: /var/lib/id-node }
             - { name: secret, mountPath: /run/secrets/id, readOnly: true }
       volumes:
-        # The identity stays with the machine. The directory must belong to user 65532.
+        # The identity stays with the machine.
         - name: data
-          hostPath: { path: /var/lib/id-node, type: Directory }
+          hostPath: { path: /var/lib/id-node, type: DirectoryOrCreate }
         - name: secret
           secret: { secretName: id-node, defaultMode: 0440 }

@@ -23,6 +23,8 @@ class Id < Formula
   service do
     run [opt_bin/"id-node", "--data-dir", var/"id-node"]
     keep_alive true
+    # Otherwise macOS delays the timers, and the node takes that for an overload.
+    process_type :interactive
     error_log_path var/"log/id-node.log"
   end
 
