@@ -170,6 +170,8 @@ pub enum Principal {
     Member(String),
     /// The members that joined by an invitation with this name. Written as `@NAME`.
     Invitation(String),
+    /// The current members of the roster. Written as `@*`.
+    Roster,
 }
 
 impl FromStr for Principal {
@@ -182,6 +184,7 @@ impl FromStr for Principal {
         let invitation = text.strip_prefix('@');
         match invitation.unwrap_or(text) {
             "" => Err(NameError::Principal),
+            "*" if invitation.is_some() => Ok(Self::Roster),
             name if name.contains(['=', ';', ',']) || name.starts_with(['"', '\'']) => {
                 Err(NameError::Punctuation)
             }
@@ -198,6 +201,7 @@ impl fmt::Display for Principal {
             Self::Node(id) => write!(f, "{id}"),
             Self::Member(name) => f.write_str(name),
             Self::Invitation(name) => write!(f, "@{name}"),
+            Self::Roster => f.write_str("@*"),
         }
     }
 }

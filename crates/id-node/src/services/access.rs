@@ -13,6 +13,7 @@ pub(super) struct Identity {
     /// Whether the roster vouches that `name` denotes this member and no other.
     pub(super) is_vouched: bool,
     pub(super) invitation: Option<String>,
+    pub(super) is_on_roster: bool,
 }
 
 impl Identity {
@@ -23,6 +24,7 @@ impl Identity {
             name: roster.member(&id, now).and_then(|it| it.name.clone()),
             is_vouched: roster.unambiguous_name(&id, now).is_some(),
             invitation: invite.and_then(|it| it.name.clone()),
+            is_on_roster: roster.member(&id, now).is_some(),
         }
     }
 
@@ -32,6 +34,7 @@ impl Identity {
             Principal::Node(id) => *id == self.id,
             Principal::Member(name) => self.is_vouched && is_same(self.name.as_deref(), name),
             Principal::Invitation(name) => is_same(self.invitation.as_deref(), name),
+            Principal::Roster => self.is_on_roster,
             _ => false,
         };
         list.is_empty() || list.iter().any(is)
@@ -64,6 +67,7 @@ pub(super) fn unmatched<'a>(
         Principal::Node(id) => roster.is_none_or(|it| it.member(id, now).is_some()),
         Principal::Member(name) => members.contains(&name_key(name)),
         Principal::Invitation(name) => invitations.contains(&name_key(name)),
+        Principal::Roster => roster.is_some(),
         _ => false,
     };
     list.iter().filter(|it| !matches(it)).collect()

@@ -64,7 +64,7 @@ impl Directory {
     pub(super) fn identity(&self, id: PublicKey) -> Identity {
         let Some(roster) = &self.roster else {
             let name = self.get(id).and_then(|it| it.name.clone());
-            return Identity { id, name, is_vouched: false, invitation: None };
+            return Identity { id, name, is_vouched: false, invitation: None, is_on_roster: false };
         };
         Identity::in_roster(roster, id, self.unix)
     }

@@ -17,7 +17,25 @@ const GROUP: &str = "admins";
 pub(in crate::services) fn member(seed: u8, name: &str, invitation: &str) -> Identity {
     let text = |it: &str| (!it.is_empty()).then(|| it.to_owned());
     let id = key(seed).public();
-    Identity { id, name: text(name), is_vouched: true, invitation: text(invitation) }
+    Identity {
+        id,
+        name: text(name),
+        is_vouched: true,
+        invitation: text(invitation),
+        is_on_roster: true,
+    }
+}
+
+#[test]
+fn roster_rule_denotes_only_current_members() {
+    let mut office = Office::new();
+    office.join(2, None, None, Some(60));
+    let rule = ["@*".parse().unwrap()];
+    let allows =
+        |seed, now| Identity::in_roster(&office.roster, key(seed).public(), now).is_among(&rule);
+    assert_eq!([allows(1, NOW + 60), allows(2, NOW)], [true; 2]);
+    assert_eq!([allows(2, NOW + 60), allows(3, NOW)], [false; 2]);
+    assert_eq!((rule[0].to_string(), unmatched(None, &rule, NOW).len()), ("@*".to_owned(), 1));
 }
 
 fn key(seed: u8) -> SecretKey {
