@@ -27,6 +27,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $labels.state }}"
           description: "The node is not on its network's roster. `id-cli status` says why, and how it can return."
+      - alert: IdInvitationExpiring
+        expr: max by (job) (id_invitations{state="expiring"}) > 0
+        for: 10m
+        labels:
+          severity: warn
+        annotations:
+          summary: "A reusable invitation that members depend on expires soon"
+          description: "After that, no machine can join with it, and a member whose lease has lapsed cannot return. `id-cli members` names it."
       - alert: IdNodeDuplicateIdentity
         expr: id_duplicate_identity == 1
         labels:

@@ -12,6 +12,8 @@ tests:
       - { series: 'id_standing{state="alone", instance="alone"}', values: '1x200' }
       - { series: 'id_standing{state="revoked", instance="sick"}', values: '1x200' }
       - { series: 'id_standing{state="revoked", instance="well"}', values: '0x200' }
+      - { series: 'id_invitations{state="expiring", job="sick"}', values: '1x200' }
+      - { series: 'id_invitations{state="expiring", job="well"}', values: '0x200' }
       - { series: 'id_duplicate_identity{instance="sick"}', values: '1x200' }
       - { series: 'id_duplicate_identity{instance="well"}', values: '0x200' }
       - { series: 'process_start_time_seconds{job="id-node", instance="sick"}', values: '0+60x200' }
@@ -52,6 +54,9 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="IdNodeNotMember", alertstate="firing"})
         eval_time: 90m
         exp_samples: [{ labels: '{instance="sick"}', value: 1 }]
+      - expr: count by (job) (ALERTS{alertname="IdInvitationExpiring", alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{ labels: '{job="sick"}', value: 1 }]
       - expr: count by (instance) (ALERTS{alertname="IdNodeDuplicateIdentity", alertstate="firing"})
         eval_time: 90m
         exp_samples: [{ labels: '{instance="sick"}', value: 1 }]

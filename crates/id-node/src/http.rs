@@ -170,6 +170,10 @@ async fn readyz(State(node): State<Arc<ServerState>>, uri: Uri) -> Response {
     if !node.is_alive().await {
         return unavailable("the node is unresponsive\n".to_owned());
     }
+    let standing = node.responder().standing();
+    if standing.state.is_out() {
+        return unavailable(format!("{standing}\n"));
+    }
     let view = node.responder().view.borrow().clone();
     match (view.entries.len(), view.n_reachable()) {
         (known, reachable) if reachable >= min_peers => {

@@ -67,7 +67,7 @@ pub use id_discovery::daemon::SecretSettings;
 #[doc(hidden)]
 pub mod roster {
     pub use id_discovery::daemon::{
-        Former, Invite, InviteState, Member, Removal, Roster, name_key,
+        Expiring, Former, Invite, InviteState, Member, Removal, Roster, enrolment::Stored, name_key,
     };
 }
 

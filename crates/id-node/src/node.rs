@@ -253,6 +253,12 @@ impl Node {
         self.discovery.answerer().roster()
     }
 
+    /// Replaces the invitation with which the node renews its lease, or becomes a member again.
+    #[cfg(feature = "program")]
+    pub(crate) async fn offer_invitation(&self, invitation: id_proto::roster::RosterInvitation) {
+        self.discovery.offer_invitation(invitation).await;
+    }
+
     /// Returns a snapshot of the membership state.
     pub fn view(&self) -> Arc<View> {
         self.discovery.view()

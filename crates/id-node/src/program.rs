@@ -65,6 +65,8 @@ pub fn main() -> ExitCode {
 
 /// Prepares the data directory for a private network, and then runs the node.
 fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
+    #[cfg(unix)]
+    cli::signals::exit_on_stop_until_handled();
     let log_format = cli::enrolment::log_format(&given);
     logging::set_note_format(log_format);
     if !matches!(command, Enrolment::Leave(_)) {
@@ -349,6 +351,7 @@ async fn serve_until_stopped(
     tokio::select! {
         _ = node.failed() => {}
         () = follow_networks => {}
+        () = cli::enrolment::follow_file(settings.layers.given(), &node) => {}
         () = cli::peer_log::run(&node), if node.network().is_private() => {}
         () = services.follow_tags(async |tags| node.set_tags(tags).await) => {}
         Some(()) = update_files => {}

@@ -9,8 +9,8 @@ use std::{
 use id_client::{
     CrawlReport, StopReason, Verdict,
     id_proto::{
-        PeerState, SignedAnnouncement, TagFilter, hub, limits::MAX_INLINE_TAGS_LEN,
-        services::is_offer_tag,
+        PeerState, SignedAnnouncement, TagFilter, hub, iroh_base::PublicKey,
+        limits::MAX_INLINE_TAGS_LEN, services::is_offer_tag,
     },
 };
 use serde::Serialize;
@@ -33,6 +33,8 @@ pub struct Extras {
     pub absence: Option<Absence>,
     /// The id of this machine's node, if it is the source of the document.
     pub own: Option<String>,
+    /// The ids of the present peers that are not on the network's roster.
+    pub(crate) unlisted: BTreeSet<String>,
     /// The standing of the source, if its list cannot be trusted.
     pub(crate) standing: Option<&'static str>,
     /// The number of peers that a filter has kept, unless it has kept all.
@@ -77,6 +79,13 @@ impl Extras {
             "expired" => {}
             _ => self.reach = Some(document.reach_of_node(true)),
         }
+    }
+
+    /// Marks the peers that are not on the network's roster.
+    pub fn mark_unlisted(&mut self, document: &Document, is_member: impl Fn(&PublicKey) -> bool) {
+        let ids = document.peers.iter().map(|it| &it.node_id);
+        self.unlisted =
+            ids.filter(|id| id.parse().is_ok_and(|id| !is_member(&id))).cloned().collect();
     }
 
     /// Returns a peer's tags, sorted by key.

@@ -145,6 +145,14 @@ impl Peer {
         }
     }
 
+    /// Returns [`Self::presence`], with a mark if the peer is not on the network's roster.
+    pub fn shown_status(&self, extras: &Extras) -> Cow<'static, str> {
+        match extras.unlisted.contains(&self.node_id) {
+            true => format!("{} (unlisted)", self.presence(extras)).into(),
+            false => self.presence(extras),
+        }
+    }
+
     /// Formats the time since the last sign of life. Neighbours watch a peer that is up all the
     /// time, however old its announcement is.
     pub fn seen(&self, extras: &Extras) -> String {

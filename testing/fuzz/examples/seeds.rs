@@ -9,11 +9,12 @@ mod vectors;
 use std::io;
 
 use id_fuzz::{
-    ABOUT, ANNOUNCEMENT, ANSWER, CONFIG, Corpus, DHT_RECORD, DNS_QUERY, DNS_RECORD, EXPLANATION,
-    GATE, GOSSIP_FRAME, GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET,
-    PEER_ARGUMENT, PEER_ENTRY, RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST, RESPONSE, ROSTER_CHANGE,
-    ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE, SERVICE_DECLARATION,
-    SERVICE_MESSAGE, STATUS_REPORT, SYNC_RESPONSE, TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target,
+    ABOUT, ADMISSION_FILE, ANNOUNCEMENT, ANSWER, CONFIG, Corpus, DHT_RECORD, DNS_QUERY, DNS_RECORD,
+    EXPLANATION, GATE, GOSSIP_FRAME, GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING, LEAVE,
+    MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST, RESPONSE,
+    ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE,
+    SERVICE_DECLARATION, SERVICE_MESSAGE, STATUS_REPORT, SYNC_RESPONSE, TAG_SET, TARGETS,
+    TARGETS_FILE, TICKET, Target,
 };
 use id_node::untrusted::{mdns_answer, targets_file};
 use id_proto::{Network, iroh_base::SecretKey};
@@ -346,6 +347,7 @@ fn roster() -> Vec<Seed> {
     ];
     let id = blake3::hash(&vectors::RECORD_FOUND.bytes());
     let stored = records.map(|record| framed(&record.bytes())).concat();
+    let join = framed(&vectors::RECORD_JOIN.bytes());
     let item = |bytes: Vec<u8>| [&(bytes.len() as u16).to_le_bytes()[..], &bytes].concat();
     let [header, record, keyring] =
         [&vectors::SYNC_HEADER, &vectors::SYNC_RECORD, &vectors::SYNC_KEYRING]
@@ -357,6 +359,11 @@ fn roster() -> Vec<Seed> {
         (ROSTER_INVITATION.name, vectors::TICKET_ROSTER.bytes()),
         (ROSTER_INVITATION.name, format!("\"{}\"\r\n", vectors::TICKET_ROSTER_STRING).into()),
         (ROSTER_FILE.name, [&[0][..], id.as_bytes(), &stored].concat()),
+        (
+            ADMISSION_FILE.name,
+            [&[0][..], id.as_bytes(), &framed(b"orchard"), &join, &join].concat(),
+        ),
+        (ADMISSION_FILE.name, [&[1][..], id.as_bytes(), &framed(b"orchard"), &[0, 0]].concat()),
         (SYNC_RESPONSE.name, [&header[..], &record, &keyring].concat()),
         (SYNC_RESPONSE.name, [&header[..], &item(vec![3]), &chunks].concat()),
         (SYNC_RESPONSE.name, [header, keyring.repeat(6)].concat()),

@@ -105,6 +105,8 @@ pub const ROSTER_INVITATION: Target =
 /// The start of the `roster` file. The checks hold three copies of it.
 pub const ROSTER_FILE: Target =
     Target::new("roster_file", 64 * 1024, roster::file).holding(4 << 20);
+/// The `admission` file, without its checksum.
+pub const ADMISSION_FILE: Target = Target::new("admission_file", 4096, roster::admission_file);
 /// Three nodes' rosters of validly signed records, which are merged until they agree.
 pub const ROSTER_MERGE: Target = Target::new("roster_merge", merge::MAX_LEN, merge::merge);
 /// The start of the `targets` file.
@@ -148,6 +150,7 @@ pub const TARGETS: &[Target] = &[
     ROSTER_CHANGE,
     ROSTER_INVITATION,
     ROSTER_FILE,
+    ADMISSION_FILE,
     ROSTER_MERGE,
     TARGETS_FILE,
     TAG_SET,

@@ -140,6 +140,14 @@ fn invitation_text(text: &str) -> bool {
     true
 }
 
+pub(crate) fn admission_file(bytes: &[u8]) -> Outcome {
+    let _ = untrusted::admission_file(bytes);
+    let sealed = [blake3::hash(bytes).as_bytes(), bytes].concat();
+    let Some(written) = untrusted::admission_file(&sealed) else { return Refused };
+    assert_eq!(untrusted::admission_file(&written), Some(written));
+    Understood
+}
+
 /// The file's signatures are not checked, so any record reaches the evaluation.
 pub(crate) fn file(bytes: &[u8]) -> Outcome {
     let now = FOUNDED + 60;

@@ -18,7 +18,11 @@ use id_client::{
         roster::{BucketDigests, RosterChange, Summary, Unfinished},
     },
 };
-use id_node::{data_dir, roster::Roster, settings::running_text};
+use id_node::{
+    data_dir,
+    roster::{Roster, Stored},
+    settings::running_text,
+};
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::members::{Secrets, only};
@@ -91,9 +95,21 @@ impl Operator {
     /// Returns the roster, or an error if the network has none.
     pub(crate) fn roster(&self) -> Result<&Roster, CliError> {
         self.roster.as_ref().ok_or_else(|| {
-            CliError::failure("this network has no roster, only a shared secret")
-                .with_hint("start one with `id-cli members adopt`")
+            let stored = self.local.data_dir().and_then(|dir| Stored::read(dir).ok());
+            match stored.is_some_and(|it| it.has_lost_roster()) {
+                true => CliError::failure(
+                    "this machine's roster was damaged, and no member has sent it again",
+                )
+                .with_hint("start a member that has the roster, or restore a backup"),
+                false => CliError::failure("this network has no roster, only a shared secret")
+                    .with_hint("start one with `id-cli members adopt`"),
+            }
         })
+    }
+
+    /// Returns the roster in the node's data directory, which also has the leases that have ended.
+    pub(crate) fn saved_roster(&self) -> Option<Roster> {
+        self.local.roster()
     }
 
     /// Returns the relays of the local node.

@@ -23,6 +23,7 @@ use self::resume::{Frame, Journal};
 use super::{find_network, node_state::TableWait};
 use crate::{
     cli::PeersArgs,
+    clock::unix_now,
     context::CommandContext,
     exit::{CliError, Exit},
     interrupt::Interrupt,
@@ -58,6 +59,13 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     }
     // From here on, Ctrl-C exits at once.
     drop(interrupt);
+    let dir = settings.local_dir.as_deref().filter(|_| settings.format == Format::Table);
+    let roster = dir.and_then(|dir| id_node::data_dir::roster(dir, unix_now()));
+    if let Some(roster) = roster.filter(|it| it.topic() == settings.network.topic()) {
+        outcome
+            .extras
+            .mark_unlisted(&outcome.document, |id| roster.member(id, unix_now()).is_some());
+    }
     printer.finish(&outcome.document, &outcome.extras)?;
     warn_of_incomplete_tags(&outcome);
     ctx.learn(&settings.network, &outcome.document);

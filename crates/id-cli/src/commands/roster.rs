@@ -3,6 +3,7 @@
 mod adopt;
 mod invite;
 mod listing;
+mod notices;
 mod presence;
 mod revoke;
 
@@ -50,6 +51,12 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
                 let text = if args.json { listing.members_json()? } else { listing.members() };
                 stdout().write_all(text.as_bytes())?;
                 listing.warn_of_only_operator();
+                notices::warn_of_expiry(operator.roster()?);
+                if let Some((saved, keyring)) =
+                    operator.saved_roster().zip(secrets.keyring.as_deref())
+                {
+                    notices::warn_of_former_members(&saved, keyring);
+                }
                 let unfinished = listing.report_unfinished();
                 let doubt = presence.report_doubt().filter(|_| unfinished == Exit::Ok);
                 Ok(doubt.unwrap_or(unfinished))

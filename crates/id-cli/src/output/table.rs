@@ -106,7 +106,7 @@ fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'
             move |it| cell(extras.address_of(it)),
             move |it| cell(it.shown_address()),
         ),
-        column("STATUS", |it| it.presence(extras).into_owned(), GonePeer::presence),
+        column("STATUS", |it| it.shown_status(extras).into_owned(), GonePeer::presence),
         column("SEEN", |it| it.seen(extras), |it| it.seen(extras)),
         column(
             "VERSION",

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use id_proto::Tags;
+use id_proto::{Tags, roster::RosterInvitation};
 use iroh::Endpoint;
 use tokio::sync::watch;
 
@@ -50,6 +50,12 @@ impl Discovery {
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn note_reload(&self, end: ReloadEnd) {
         self.0.note_reload(end);
+    }
+
+    /// Replaces the invitation with which the node renews its lease, or becomes a member again.
+    #[doc(hidden)]
+    pub async fn offer_invitation(&self, invitation: RosterInvitation) {
+        self.0.offer_invitation(invitation).await;
     }
 
     /// Starts discovery without a builder.

@@ -24,7 +24,8 @@ pub mod daemon {
             membership::stated,
             rate_limit::{Bucket, Rate},
             roster::{
-                Former, Invite, InviteState, Member, Removal, Roster, RosterRefusal, name_key,
+                Expiring, Former, Invite, InviteState, Member, Removal, Roster, RosterRefusal,
+                name_key,
             },
         },
         net::{

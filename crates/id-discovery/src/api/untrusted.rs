@@ -117,6 +117,11 @@ pub fn roster(file: &[u8], now: u64) -> Option<Roster> {
     data_dir::roster::decode(file, now)
 }
 
+/// Decodes the `admission` file, and encodes it again. Returns `None` if it is corrupt.
+pub fn admission_file(file: &[u8]) -> Option<Vec<u8>> {
+    data_dir::admission::decode(file).as_ref().map(data_dir::admission::encode)
+}
+
 /// Encodes the `roster` file.
 pub fn roster_file(roster: &Roster) -> Vec<u8> {
     data_dir::roster::encode(roster)

@@ -3,11 +3,13 @@
 //! Sans-IO. Secrets travel in keyrings. The roster decides which keys may sign a keyring and which
 //! nodes may fetch it. In a network without a roster, the settings and the keyring's own lists do.
 //!
+//! - [`admission`]: how the node itself becomes a member again.
 //! - [`adoption`]: which received keyrings and records are accepted.
 //! - [`sharing`]: which callers are served, and what they may fetch.
 //! - [`revocation`]: what a revoked node is told.
 //! - [`changes`]: the keyrings that an operator's node signs, on request or by itself.
 
+mod admission;
 mod adoption;
 mod changes;
 pub(crate) mod history;
@@ -23,8 +25,8 @@ use id_proto::{
 };
 
 use self::history::SecretHistory;
-pub(crate) use self::{changes::SigningKeys, sharing::Restrictions};
-use super::roster::{JoinRefusal, Roster, RosterRefusal};
+pub(crate) use self::{admission::Admission, changes::SigningKeys, sharing::Restrictions};
+use super::roster::{Currency, JoinRefusal, Roster, RosterRefusal};
 
 /// Maximum number of nodes in a keyring. Origin: that many fit beside the longest secrets.
 const MAX_MEMBERS: usize = 8000;
@@ -94,6 +96,13 @@ pub(crate) struct Secrets {
     /// The operator key of the data directory, which other nodes may not trust.
     own_key: Option<PublicKey>,
     roster: Option<Roster>,
+    /// Whether `roster` has all joins that the network has accepted.
+    currency: Currency,
+    admission: Option<Admission>,
+    /// The Unix time in seconds at which this node's lease is renewed.
+    renew_at: Option<u64>,
+    /// The member that has last refused this node and its invitations.
+    refused_by: Option<PublicKey>,
     /// The roster with the notice of this node's revocation. A restarted node requests it again.
     revoking: Option<Roster>,
     /// Whether the last peer had a roster that this node did not accept.
@@ -129,6 +138,7 @@ pub(crate) struct PersistedSecrets {
     /// The network of its primary secret.
     pub(crate) used: Option<Network>,
     pub(crate) roster: Option<Roster>,
+    pub(crate) admission: Option<Admission>,
     /// Whether it knew a revocation that `keyring` lacks.
     pub(crate) is_behind: bool,
 }
@@ -142,7 +152,7 @@ impl Secrets {
         trusted: BTreeSet<PublicKey>,
         persisted: PersistedSecrets,
     ) -> Self {
-        let PersistedSecrets { keyring, history, used, roster, is_behind } = persisted;
+        let PersistedSecrets { keyring, history, used, roster, admission, is_behind } = persisted;
         let networks = keyring.iter().flat_map(|it| it.networks().unwrap_or_default()).collect();
         let mut secrets = Self {
             me,
@@ -154,6 +164,10 @@ impl Secrets {
             revoking: None,
             lacks_roster: false,
             roster,
+            currency: Currency::default(),
+            admission,
+            renew_at: None,
+            refused_by: None,
             keyring,
             networks,
             is_signer: false,
@@ -167,6 +181,7 @@ impl Secrets {
             is_behind,
         };
         secrets.configure(configured);
+        secrets.update_admission();
         secrets
     }
 
@@ -177,6 +192,7 @@ impl Secrets {
         self.unsaved_secrets = networks.iter().map(|it| it.0.tag()).filter(is_unsaved).collect();
         (self.networks, self.keyring) = (networks, Some(keyring));
         (self.is_unsaved, self.is_behind, self.is_signer) = (true, false, false);
+        self.refused_by = None;
         self.update_history();
     }
 
@@ -209,6 +225,7 @@ impl Secrets {
     pub(crate) fn configure(&mut self, configured: ActiveNetworks) -> bool {
         let used = &configured.used;
         self.roster.take_if(|it| it.topic() != used.topic() || !used.is_private());
+        self.admission.take_if(|it| it.topic != used.topic() || !used.is_private());
         // Only operators change the secret of a network with a roster.
         let has_roster = self.roster.is_some();
         let is_same = has_roster || configured.all().any(|network| self.knows(network.tag()));
@@ -290,6 +307,11 @@ impl Secrets {
 
     pub(crate) fn roster(&self) -> Option<&Roster> {
         self.roster.as_ref()
+    }
+
+    /// Records whether the roster is current. Returns whether [`Self::settle`] may have new work.
+    pub(crate) fn set_currency(&mut self, currency: Currency) -> bool {
+        std::mem::replace(&mut self.currency, currency) != currency && currency == Currency::Current
     }
 
     pub(crate) fn lacks_roster(&self) -> bool {

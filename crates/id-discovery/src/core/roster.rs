@@ -7,13 +7,17 @@
 mod admissions;
 mod authority;
 mod changes;
+mod closure;
+mod leases;
 mod names;
 mod retention;
 mod revocation;
+mod shelf;
 mod state;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -23,16 +27,19 @@ use id_proto::{
     roster::{BucketDigests, Digest, RecordAction, RecordHash, RosterId, SignedRecord, Summary},
 };
 
-use self::state::State;
 pub(crate) use self::{
     changes::JoinRefusal,
+    closure::Currency,
+    leases::invitation_in,
     names::{ReservedNames, with_id},
 };
 pub use self::{
     changes::RosterRefusal,
+    leases::Expiring,
     names::name_key,
     state::{Former, Invite, InviteState, Member, Removal},
 };
+use self::{shelf::Shelf, state::State};
 
 /// The records of a roster by hash.
 type Records = BTreeMap<RecordHash, SignedRecord>;
@@ -48,6 +55,9 @@ struct Inner {
     records: Records,
     digest: Digest,
     state: State,
+    shelf: Shelf,
+    /// The Unix times at which an evaluation would give the same records.
+    stable: Range<u64>,
 }
 
 /// The content of the founding record.
@@ -85,39 +95,62 @@ impl Roster {
             return None;
         };
         let origin = Origin { id, signer: first.author, founder, network, topic };
-        Some(Self::evaluate(origin, records, now))
+        Some(Self::evaluate(origin, records, Shelf::default(), |_| true, now))
     }
 
-    fn evaluate(origin: Origin, mut records: Records, now: u64) -> Self {
+    /// Applies the retention. Untimely records go to the shelf, unless they have only just arrived:
+    /// a member could otherwise deposit renewals for the future.
+    fn evaluate(
+        origin: Origin,
+        mut records: Records,
+        mut shelf: Shelf,
+        was_held: impl Fn(&RecordHash) -> bool,
+        now: u64,
+    ) -> Self {
         let mut state = State::of(&origin, &records);
-        if retention::prune(&mut records, &origin, &state, now) {
+        let mut shelve = |record: &SignedRecord, valid| {
+            if was_held(&record.hash()) {
+                shelf.insert(record.clone(), valid);
+            }
+        };
+        while retention::prune(&mut records, &origin, &state, now, &mut shelve) {
             state = State::of(&origin, &records);
+            // Otherwise an invitation has expired with its last user.
+            if state.valid.contains(&now) {
+                break;
+            }
         }
         let digest = Summary::digest_records(records.keys());
-        Self(Arc::new(Inner { origin, records, digest, state }))
+        let stable = state::overlap(&state.valid, &shelf.stable_around(now));
+        Self(Arc::new(Inner { origin, records, digest, state, shelf, stable }))
     }
 
     /// Adds records that are signed for this roster. Returns whether it changed.
     pub(crate) fn merge(&mut self, records: Vec<SignedRecord>, now: u64) -> bool {
         let is_new = |it: &SignedRecord| !self.0.records.contains_key(&it.hash());
         let new: Records = records.into_iter().filter(is_new).map(|it| (it.hash(), it)).collect();
-        !new.is_empty() && self.rebuild(new, now)
+        !new.is_empty() && self.rebuild(new, self.0.shelf.clone(), now)
     }
 
-    /// Drops the records that have expired. Returns whether there were any.
+    /// Drops the records that have expired, and restores those that a wrong clock had dropped.
+    /// Returns whether there were any.
     pub(crate) fn expire(&mut self, now: u64) -> bool {
-        self.next_expiry().is_some_and(|at| now >= at) && self.rebuild(Records::new(), now)
+        !self.0.stable.contains(&now) && self.rebuild(Records::new(), self.0.shelf.clone(), now)
     }
 
-    /// Returns when [`Self::expire`] next drops a record.
-    pub(crate) fn next_expiry(&self) -> Option<u64> {
-        self.0.state.next_expiry
+    /// Returns when [`Self::expire`] next has work to do.
+    pub(crate) fn next_expiry(&self, now: u64) -> Option<u64> {
+        let Range { start, end } = self.0.stable;
+        Some(if now < start { now } else { end }).filter(|at| *at < u64::MAX)
     }
 
-    fn rebuild(&mut self, mut records: Records, now: u64) -> bool {
+    fn rebuild(&mut self, mut records: Records, mut shelf: Shelf, now: u64) -> bool {
+        let arrived: BTreeSet<_> = records.keys().copied().collect();
         records.append(&mut self.0.records.clone());
-        let before = std::mem::replace(self, Self::evaluate(self.0.origin.clone(), records, now));
-        before.digest() != self.digest()
+        records.extend(shelf.take_valid(now).into_iter().map(|it| (it.hash(), it)));
+        let was_held = |hash: &RecordHash| !arrived.contains(hash);
+        let new = Self::evaluate(self.0.origin.clone(), records, shelf, was_held, now);
+        std::mem::replace(self, new).digest() != self.digest()
     }
 
     /// Returns the roster's id.
@@ -141,6 +174,11 @@ impl Roster {
     /// Returns the records, sorted by hash.
     pub fn records(&self) -> impl ExactSizeIterator<Item = &SignedRecord> {
         self.0.records.values()
+    }
+
+    /// Returns the records that were dropped because of the time. They are saved, but never sent.
+    pub(crate) fn shelved(&self) -> impl Iterator<Item = &SignedRecord> {
+        self.0.shelf.records()
     }
 
     pub(crate) fn contains(&self, hash: &RecordHash) -> bool {

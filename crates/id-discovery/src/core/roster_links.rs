@@ -197,6 +197,16 @@ impl RosterLinks {
         self.links.get(peer).is_some_and(|it| it.has_updates)
     }
 
+    /// Returns the neighbours whose last update had `summary`.
+    pub(crate) fn agreeing(&self, summary: Summary) -> impl Iterator<Item = &PublicKey> {
+        self.links.iter().filter(move |(_, it)| it.reported == Some(summary)).map(|(peer, _)| peer)
+    }
+
+    /// Forgets what the neighbours have reported, which may be long ago.
+    pub(crate) fn forget_reports(&mut self) {
+        self.links.values_mut().for_each(|it| it.reported = None);
+    }
+
     pub(crate) fn has_updates(&self) -> bool {
         self.links.values().any(|it| it.has_updates)
     }

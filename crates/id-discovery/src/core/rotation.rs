@@ -1,5 +1,6 @@
 //! The decisions of a node that is in one network per accepted secret.
 
+pub(crate) mod freshness;
 mod leases;
 mod merger;
 mod switch;

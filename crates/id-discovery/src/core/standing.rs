@@ -8,7 +8,7 @@ use id_proto::{NetworkTag, iroh_base::PublicKey};
 use super::{
     Now, View,
     keyring::Secrets,
-    roster::{Removal, Roster},
+    roster::{Expiring, Removal, Roster},
 };
 
 /// How long after its start a node without peers counts as joining. Origin: a lookup in the DHT and
@@ -55,12 +55,13 @@ impl Listing<'_> {
     pub(crate) fn standing(self) -> Standing {
         let (view, now) = (self.merged, self.now.unix.as_secs());
         let roster = self.secrets.and_then(|it| it.revoking_roster().or(it.roster()));
-        roster
-            .and_then(|it| off_roster(view, it, now))
+        let on_roster = roster.zip(self.secrets);
+        on_roster
+            .and_then(|(roster, secrets)| off_roster(view, roster, secrets, now))
             .or_else(|| wrong_clock(view))
             .or_else(|| self.pending_work().map(|it| StandingState::Joining.because(it)))
             .or_else(|| without_neighbour(view, roster, now))
-            .unwrap_or_else(|| connected(view, self.secrets))
+            .unwrap_or_else(|| connected(view, self.secrets, now))
     }
 
     /// Returns the standing, unless the table is complete.
@@ -121,10 +122,17 @@ impl Listing<'_> {
     }
 }
 
-fn off_roster(view: &View, roster: &Roster, now: u64) -> Option<Standing> {
+fn off_roster(view: &View, roster: &Roster, secrets: &Secrets, now: u64) -> Option<Standing> {
     use StandingState::{Expired, Revoked, Unlisted};
     let me = &view.own.node_id;
+    // Members that were expelled together still list each other.
+    let is_permanent = |id| roster.member(&id, now).is_some_and(|it| it.expires.is_none());
+    let is_expelled =
+        secrets.is_refused() && !view.entries.iter().any(|it| is_permanent(it.node_id()));
     let standing = match roster.former().get(me).map(|it| it.why) {
+        None if is_expelled => {
+            Expired.because("the members refuse this machine, and its invitation is closed")
+        }
         _ if roster.member(me, now).is_some() => return None,
         Some(Removal::Revoked) => {
             let by = roster.revocation_of(me).and_then(|it| roster.member(&it.author, now));
@@ -140,7 +148,7 @@ fn off_roster(view: &View, roster: &Roster, now: u64) -> Option<Standing> {
         Some(Removal::OperatorRemoved) => {
             Unlisted.because("the operator that admitted this machine was removed")
         }
-        None if roster.member(me, 0).is_some() => {
+        None if secrets.had_lease() => {
             Expired.because("this machine's lease has ended, and its invitation is closed")
         }
         None => Unlisted.because("this machine was never admitted, or its lease has ended"),
@@ -183,13 +191,22 @@ fn without_neighbour(view: &View, roster: Option<&Roster>, now: u64) -> Option<S
     })
 }
 
-fn connected(view: &View, secrets: Option<&Secrets>) -> Standing {
-    let member = StandingState::Member.because("connected to the network");
+fn connected(view: &View, secrets: Option<&Secrets>, now: u64) -> Standing {
+    let me = view.own.node_id;
+    let mut member = StandingState::Member.because("connected to the network");
+    let expiring = secrets.and_then(Secrets::roster).and_then(|it| it.expiring_for(me, now).next());
+    if let Some(expiring) = expiring {
+        member.advice = Some(format!("{expiring}: {}", Expiring::ADVICE).into());
+        return member;
+    }
     match secrets.map(|it| (it.roster(), it.lacks_roster())) {
+        _ if secrets.is_some_and(Secrets::has_lost_roster) => StandingState::Unlisted
+            .because("this machine's roster was damaged, and no member has sent it again")
+            .advising("start a member that has the roster, or restore a backup"),
         Some((None, true)) => StandingState::Unlisted
             .because("this machine has the secret, but not the network's roster")
             .advising(REJOIN),
-        Some((Some(roster), _)) if roster.operators() == [view.own.node_id] => member.advising(
+        Some((Some(roster), _)) if roster.operators() == [me] => member.advising(
             "this is the only operator: back it up, or add one with `id-cli operators add NAME`",
         ),
         _ => member,

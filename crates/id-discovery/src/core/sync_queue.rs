@@ -115,6 +115,11 @@ impl SyncQueue {
         self.differences.insert(job.peer.id, (now, [theirs, own]));
     }
 
+    /// Allows pulls again that have left a difference.
+    pub(crate) fn forget_differences(&mut self) {
+        self.differences.clear();
+    }
+
     /// Schedules another attempt of a request that may succeed later.
     pub(crate) fn on_failed(&mut self, job: SyncJob, now: Duration) {
         self.on_ended(&job);

@@ -29,7 +29,7 @@ mod task;
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use id_proto::{Network, Seed, Ticket, iroh_base::PublicKey};
+use id_proto::{Network, Seed, Ticket, iroh_base::PublicKey, roster::RosterInvitation};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
@@ -124,6 +124,11 @@ impl Rotation {
         let (done, is_done) = oneshot::channel();
         let _ = self.requests.send(Request::Configure(settings.into(), done)).await;
         let _ = is_done.await;
+    }
+
+    /// Passes on an invitation that replaces the one with which the node has joined.
+    pub(crate) async fn offer_invitation(&self, invitation: RosterInvitation) {
+        let _ = self.requests.send(Request::Offer(invitation.into())).await;
     }
 
     /// Returns whether the secret of `network` is or was accepted.

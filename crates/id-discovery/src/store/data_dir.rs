@@ -11,6 +11,7 @@
 //! keyring         that network's old and new secrets, after a rotation; mode 0600
 //! keyring.behind-*  empty; the keyring of that version lacks a revocation that could not be saved
 //! roster          that network's signed members, operators and invitations, if it has a roster
+//! admission       that roster's id, and the joins with which the node can return to it
 //! hosts           the hosts through which the node joined that roster
 //! hubs            the members that relay for the node, each at the address where it was reached
 //! previous-N/     the keys and files of a private network that was left or replaced
@@ -28,6 +29,7 @@
 //! node.json       the running instance's addresses, for local programs
 //! ```
 
+pub(crate) mod admission;
 #[cfg(feature = "daemon")]
 mod drained;
 pub(crate) mod files;

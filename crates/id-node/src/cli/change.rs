@@ -109,8 +109,7 @@ impl<'a> Plan<'a> {
         };
         if changed.keys().contains(&"name") && matches!(self.change, Change::Set { .. }) {
             let stored = Stored::read(&self.dir)?;
-            let name = stored.member().and_then(|it| it.name.as_deref());
-            super::warnings::ignored_name(&settings, name)
+            super::warnings::ignored_name(&settings, stored.member())
                 .map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))?;
         }
         Ok((changed, Some(settings)))

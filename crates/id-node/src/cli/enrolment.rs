@@ -6,6 +6,8 @@ mod flags;
 mod invitation;
 mod join;
 mod relay;
+#[cfg(unix)]
+mod terminal;
 
 use std::{
     io::{IsTerminal, Write, stderr, stdin},
@@ -17,7 +19,10 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::daemon::enrolment::{self, Request, Stored, Transition};
 use id_proto::roster::RosterInvitation;
 
-pub(crate) use self::flags::{report_failure, save_at_start};
+pub(crate) use self::{
+    flags::{report_failure, save_at_start},
+    invitation::follow_file,
+};
 use self::{invitation::Invitation, join::Join};
 use super::{logging, saved, target};
 use crate::{
@@ -70,7 +75,8 @@ impl Plan {
             Enrolment::Init { network, start } => {
                 let topic = text::seen(network);
                 text::ambiguity(&topic).map_or(Ok(()), |why| Err(anyhow!("TOPIC: {why}")))?;
-                let target = Target::new(given, start, None, |roster| roster.topic() == topic)?;
+                let target =
+                    Target::new(given, start, None, |it| it.roster_topic() == Some(&topic))?;
                 Ok(Self::Init { topic, target })
             }
             Enrolment::Join(args) => match invitation::read(args)? {
@@ -222,12 +228,12 @@ fn confirm(stored: &Stored, otherwise: &str) -> Result<()> {
 }
 
 impl Target {
-    /// `is_wanted` recognises the roster of the network that the command names.
+    /// `is_wanted` returns whether a directory has the roster that the command names.
     fn new(
         given: &mut Given,
         start: &Start,
         invitation: Option<&RosterInvitation>,
-        is_wanted: impl Fn(&Roster) -> bool,
+        is_wanted: impl Fn(&Stored) -> bool,
     ) -> Result<Self> {
         // The roster keeps it, and an operator may change it there.
         given.store_elsewhere("name");
@@ -239,8 +245,9 @@ impl Target {
         if given.flags_to_save().is_empty() && !is_repeated {
             given.keep_saved();
         }
-        let roster = stored.and_then(|it| it.roster).filter(is_wanted);
-        let settings = Settings::before_enrolment(given, roster.as_ref().map(Roster::topic))?;
+        let stored = stored.filter(is_wanted);
+        let settings =
+            Settings::before_enrolment(given, stored.as_ref().and_then(Stored::roster_topic))?;
         let path = settings.data_dir.clone();
         let path =
             path.context("--ephemeral: a member needs a data directory; a temporary one will do")?;
@@ -258,10 +265,8 @@ impl Target {
     fn of_member(given: &mut Given, args: &settings::Join, why: &str) -> Result<Self> {
         let dir = Settings::data_dir_of(given);
         let stored = dir.as_deref().map(Stored::read).transpose()?;
-        let is_member = stored.is_some_and(|it| {
-            let topic = it.network.as_ref().map(|it| it.topic());
-            it.member().is_some() && topic == it.roster.as_ref().map(Roster::topic)
-        });
+        let is_member =
+            stored.is_some_and(|it| it.is_home() && (it.is_entitled() || it.has_lost_roster()));
         ensure!(is_member, "{why}: make an invitation with `id-cli invite`");
         if args.file.is_some() || args.invitation.is_some() {
             logging::note(&format!("{why}; this machine is a member, and needs no invitation"));
@@ -309,21 +314,27 @@ impl Target {
             ));
         }
         let after = Stored::read(&self.path)?;
-        // Two networks may have one topic.
-        if before.roster.as_ref().map(Roster::id) != after.roster.as_ref().map(Roster::id) {
+        // Two networks may have one topic. If a damaged directory of an earlier release cannot tell, its
+        // settings stay, since they may restrict access.
+        let may_be_same =
+            before.roster_id().is_none() && before.roster_topic() == after.roster_topic();
+        if before.roster_id() != after.roster_id() && !may_be_same {
             saved::set_aside(&self.path)?;
             self.save_defaults(&after)?;
         }
         let name = after.member().and_then(|it| it.name.as_deref());
         flags::report_kept(self.settings.layers.given(), &self.path);
         if !self.starts {
-            super::warnings::ignored_name(&self.settings, name).inspect(|line| logging::note(line));
+            let permanent = after.member().filter(|it| it.expires.is_none());
+            super::warnings::ignored_name(&self.settings, permanent)
+                .inspect(|line| logging::note(line));
             flags::save_for_later(&self.settings, &self.path)?;
             logging::note(&format!("prepared the data directory {}", self.path.display()));
         }
         target::passed_over(self.settings.layers.given()).inspect(|dir| report_unchanged(dir));
         let verb = match transition {
             Transition::Stay => "already in",
+            _ if !after.is_entitled() => "rejoining",
             Transition::Resume(_) => "back in",
             _ => verb,
         };

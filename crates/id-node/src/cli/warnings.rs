@@ -3,7 +3,10 @@
 use id_proto::{DEFAULT_TOPIC, Invitation, Network, Tags};
 use tracing::warn;
 
-use crate::settings::{LanOnly, Settings, named_like_settings};
+use crate::{
+    roster::Member,
+    settings::{LanOnly, Settings, named_like_settings},
+};
 
 /// Describes the network for the `network:` startup line, which scripts parse.
 pub(crate) fn describe_network(network: &Network) -> &'static str {
@@ -67,7 +70,8 @@ pub(crate) fn warn_of_ignored(settings: &Settings) {
 }
 
 /// Returns a warning if the roster gives the node another name than the settings do.
-pub(crate) fn ignored_name(settings: &Settings, actual: Option<&str>) -> Option<String> {
+pub(crate) fn ignored_name(settings: &Settings, member: Option<&Member>) -> Option<String> {
+    let actual = member?.name.as_deref();
     let (wanted, actual) =
         settings.layers.options.name.as_ref().and(settings.live.name.as_deref()).zip(actual)?;
     (wanted != actual).then(|| {
@@ -78,11 +82,11 @@ pub(crate) fn ignored_name(settings: &Settings, actual: Option<&str>) -> Option<
     })
 }
 
-/// Logs [`ignored_name`].
+/// Logs [`ignored_name`]. The name of an ephemeral member always differs, and cannot be changed.
 pub(crate) fn warn_of_ignored_name(settings: &Settings, node: &crate::Node) {
     let roster = node.roster();
-    let name = roster.as_ref().and_then(|it| it.member(&node.id(), 0)?.name.as_deref());
-    if let Some(warning) = ignored_name(settings, name) {
+    let member = roster.as_ref().and_then(|it| it.member(&node.id(), 0));
+    if let Some(warning) = ignored_name(settings, member.filter(|it| it.expires.is_none())) {
         warn!(event = "name_ignored", "{warning}");
     }
 }

@@ -147,6 +147,10 @@ pub(in crate::http) fn listing(node: &ServerState) -> (Document, Extras) {
     extras.absence = Some(Absence::of(stated(&view, now), SystemTime::now()));
     extras.own = Some(view.own.node_id.to_string());
     extras.choose_ips(&document, &responder.routes.direct());
+    if let Some(roster) = responder.roster() {
+        let now = responder.clock.now().unix.as_secs();
+        extras.mark_unlisted(&document, |id| roster.member(id, now).is_some());
+    }
     if let Some(doubt) = responder.doubt(&view) {
         extras.distrust(&mut document, doubt.state.as_str());
     }

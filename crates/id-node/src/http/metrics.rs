@@ -81,6 +81,8 @@ struct IdMetrics {
     isolated: Gauge,
     /// 1 for the node's standing in its network, and 0 for the other states
     standing: Family<ByState, Gauge>,
+    /// Reusable invitations that members depend on, and that are expiring or have expired
+    invitations: Family<ByState, Gauge>,
     /// 1 if another node used this node's identity within the last hour, else 0
     duplicate_identity: Gauge,
     /// Configured bootstrap peers, by whether the node receives their announcements
@@ -178,6 +180,7 @@ impl IdMetrics {
         metrics.record_stats(&view.stats);
         metrics.record_services(node);
         metrics.record_hubs(node);
+        metrics.record_invitations(node);
         let version = ByVersion { version: crate::VERSION };
         metrics.build_info.get_or_create(&version).set(1);
         metrics
@@ -225,6 +228,16 @@ impl IdMetrics {
         }
         let suspected = self.peers_removed.get_or_create(&ByReason { reason: "suspected" });
         suspected.inc_by(stats.removed_suspected());
+    }
+
+    fn record_invitations(&self, node: &ServerState) {
+        let (roster, now) =
+            (node.responder().roster(), node.responder().clock.now().unix.as_secs());
+        let all: Vec<_> = roster.iter().flat_map(|it| it.expiring(now)).collect();
+        for (state, is_open) in [("expiring", true), ("expired", false)] {
+            let n = all.iter().filter(|it| it.secs_left.is_some() == is_open).count();
+            self.invitations.get_or_create(&ByState { state }).set(signed(n as u64));
+        }
     }
 
     fn record_hubs(&self, node: &ServerState) {

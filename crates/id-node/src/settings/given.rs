@@ -11,6 +11,7 @@ use clap::{
     builder::{OsStr, Resettable},
     error::ErrorKind,
 };
+use id_proto::limits::MAX_NAME_LEN;
 
 use super::{
     ACCEPT_SECRET_FILE,
@@ -102,17 +103,20 @@ impl Given {
             .mut_args(|arg| arg.env(reset.clone()).default_value(reset.clone()));
         let line = line.into_iter().map(without_line_end).collect::<Vec<_>>();
         let (flags, args) = settings(flattened(&without_variables), line.clone());
-        let (variables, Args { config, .. }) =
+        let (mut variables, Args { config, .. }) =
             settings(Args::command_line(), vec!["id-node".into()]);
         let subcommands = matches(without_variables, line);
-        let change = Change::of(&subcommands);
+        let (change, enrolment) = (Change::of(&subcommands), Enrolment::of(&subcommands));
+        // An orchestrator passes its name for the machine, which Kubernetes lets have 253 bytes.
+        if let (Some(Enrolment::Join(_)), Some(name)) = (&enrolment, &mut variables.name) {
+            name.truncate(name.floor_char_boundary(MAX_NAME_LEN));
+        }
         let args = Args {
             config: args.config.or(config),
             options: flags.or(&variables).options(),
             command: change.is_none().then(|| Args::of(&subcommands).command).flatten(),
             ..args
         };
-        let enrolment = Enrolment::of(&subcommands);
         let saves = matches!(enrolment, Some(Enrolment::Init { .. } | Enrolment::Join(_)));
         Self {
             args,

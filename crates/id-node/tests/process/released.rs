@@ -217,6 +217,7 @@ async fn check_data_dir(release: &Release) {
     let was_written = |file: &&str| Path::new(release.dir).join("cellar").join(file).exists();
     let optional = "roster targets drained hosts previous-1 hubs saved.toml saved.previous.toml";
     expected.extend(optional.split(' ').filter(was_written));
+    expected.extend(was_written(&"roster").then_some("admission"));
     expected.sort_unstable();
     assert_eq!(files(home.path()), expected);
 }

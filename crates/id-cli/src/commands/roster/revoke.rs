@@ -89,7 +89,7 @@ async fn revoke(
             format!(
                 "invitation {} and its {} members",
                 invitation_label(key, invite),
-                invite.users.len()
+                roster.removed_with(&[*key]).len()
             )
         }
         Some(invite) => format!("invitation {}", invitation_label(key, invite)),
@@ -100,12 +100,14 @@ async fn revoke(
     if !is_repeated {
         stderr::note(NEW_SECRET);
     }
+    report_side_effects(&roster, &keys, &before);
     if must_confirm && !is_repeated {
         confirm(&format!("Revoke {labels} permanently?"))?;
     }
     let change = RosterChange::Revoke { keys: keys.iter().copied().collect(), with_members };
     operator.change_roster(&change).await?;
     stderr::note(&format!("{}revoked: {labels}", if is_repeated { "already " } else { "" }));
+    report_closing(operator.roster()?);
     for key in &keys {
         warn_of_reusable(&roster, operator.roster()?, key, &before);
         warn_of_seniority(&roster, operator.node.id, key, &before);
@@ -122,6 +124,44 @@ async fn revoke(
     finish(operator, &before).await
 }
 
+/// Names what a revocation of `keys` affects besides them.
+fn report_side_effects(roster: &Roster, keys: &BTreeSet<PublicKey>, secrets: &Secrets) {
+    let (keys, now) = (Vec::from_iter(keys.iter().copied()), unix_now());
+    let open = roster.closed_with(&keys, now).filter(|(_, it)| it.state(now) == InviteState::Open);
+    let labels: Vec<_> = open.map(|(key, it)| invitation_label(key, it)).collect();
+    if !labels.is_empty() {
+        stderr::warning(&format!(
+            "this also closes the invitations that the machine has made, and their members stay: {}",
+            labels.join(", ")
+        ));
+        stderr::hint("replace those in use with `id-cli invite`, or no further machine can join");
+    }
+    for key in keys.iter().filter(|it| roster.operators().contains(it)) {
+        report_unseen_records(key, secrets);
+    }
+}
+
+/// Nothing tells the records that this machine has missed from those that a thief has backdated.
+fn report_unseen_records(operator: &PublicKey, secrets: &Secrets) {
+    stderr::note(&format!(
+        "the invitations and admissions by {} that this machine has not received become void",
+        secrets.label(operator)
+    ));
+}
+
+/// Names the invitations whose members this machine may not all know.
+fn report_closing(roster: &Roster) {
+    let closing = roster.invitations().iter().filter(|(_, it)| it.is_closing());
+    let labels: Vec<_> = closing.map(|(key, it)| invitation_label(key, it)).collect();
+    if !labels.is_empty() {
+        stderr::note(&format!(
+            "this machine's roster may be outdated. Once an operator has a current one, it closes these \
+             invitations, keeps their members, and replaces the secret: {}",
+            labels.join(", ")
+        ));
+    }
+}
+
 pub(super) async fn demote(
     operator: &mut Operator,
     node: PublicKey,
@@ -130,6 +170,7 @@ pub(super) async fn demote(
     let (before, roster) = (operator.ask().await?, operator.roster()?.clone());
     if roster.operators().contains(&node) && node != operator.node.id {
         stderr::note(NEW_SECRET);
+        report_unseen_records(&node, &before);
         if !is_confirmed && stdin().is_terminal() {
             confirm(&format!(
                 "{} can never be an operator again. Remove it?",
@@ -160,7 +201,11 @@ async fn finish(operator: &Operator, before: &Secrets) -> Result<Exit> {
 fn warn_of_reusable(before: &Roster, after: &Roster, node: &PublicKey, secrets: &Secrets) {
     let reusable = before.invitations().iter().filter(|(_, it)| it.lease_secs.is_some());
     for (key, invite) in reusable.filter(|(_, it)| it.users.contains(node)) {
-        if !after.revoked().contains(key) {
+        if after
+            .invitations()
+            .get(key)
+            .is_some_and(|it| it.state(unix_now()) != InviteState::Revoked)
+        {
             let (node, invitation) = (secrets.label(node), invitation_label(key, invite));
             stderr::warning(&format!("{node} has the reusable invitation {invitation}"));
             stderr::hint(&format!(

@@ -65,7 +65,7 @@ impl Secrets {
         true
     }
 
-    /// Accepts a roster that a trusted operator has founded in this network.
+    /// Accepts a roster that a trusted operator has founded in this network, or that this node has lost.
     fn offer_roster(
         &mut self,
         id: RosterId,
@@ -81,9 +81,12 @@ impl Secrets {
                 roster.may_sign(&keyring.operator)
                     && networks.iter().any(|(it, _)| self.knows(it.tag()))
             };
-            self.trusts(&origin.signer)
+            let was_own = self.admission.as_ref().is_some_and(|it| it.roster == id);
+            // Without a keyring, only a secret shows that the sender is no revoked machine.
+            let is_known = self.knows(origin.network) || was_own && self.keyring.is_some();
+            (was_own || self.trusts(&origin.signer))
                 && origin.topic == self.configured.used.topic()
-                && (self.knows(origin.network) || keyring.is_some_and(descends))
+                && (is_known || keyring.is_some_and(descends))
         };
         self.roster = Roster::new(id, records, now).filter(is_acceptable);
         self.is_unsaved |= self.roster.is_some();

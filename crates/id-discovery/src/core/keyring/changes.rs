@@ -11,7 +11,7 @@ use id_proto::{
 };
 
 use super::{MAX_MEMBERS, Refusal, Secrets};
-use crate::core::roster::{JoinRefusal, Roster, RosterRefusal};
+use crate::core::roster::{Currency, JoinRefusal, Roster, RosterRefusal};
 
 /// Time after which the node completes an exclusion whose caller has not. Origin: `id-cli secret
 /// exclude` waits 20 s for the other nodes.
@@ -96,12 +96,17 @@ impl Secrets {
         match (change, &mut self.roster) {
             (RosterChange::Adopt(members), None) => self.adopt_roster(members, keys, now)?,
             (_, None) => return Err(RosterRefusal::NoRoster.into()),
-            (_, Some(roster)) => roster.apply(change, &keys.identity, now.as_secs())?,
+            (_, Some(roster)) => {
+                roster.apply_as(self.currency, change, &keys.identity, now.as_secs())?;
+            }
         }
         self.is_unsaved = true;
         self.review_revocation(Vec::new(), now.as_secs());
         self.review_rivals();
-        self.settle(keys, || fresh, now);
+        // A revocation cannot wait until a member has sent a lost keyring again.
+        let is_urgent =
+            matches!(change, RosterChange::Revoke { .. } | RosterChange::RemoveOperator(_));
+        self.settle_with(is_urgent, keys, || fresh, now);
         Ok(())
     }
 
@@ -144,7 +149,8 @@ impl Secrets {
     }
 
     /// Does the work that needs no request: it renews this node's lease and drops expired records.
-    /// An operator's node also replaces a compromised secret, and merges conflicting keyrings.
+    /// An operator's node also closes invitations, replaces a compromised secret, and merges
+    /// conflicting keyrings.
     ///
     /// Returns whether anything changed. Call it after each change, and at [`Self::next_due`].
     pub(crate) fn settle(
@@ -153,11 +159,28 @@ impl Secrets {
         fresh: impl FnOnce() -> String,
         now: Duration,
     ) -> bool {
+        self.settle_with(false, keys, fresh, now)
+    }
+
+    fn settle_with(
+        &mut self,
+        is_urgent: bool,
+        keys: &SigningKeys,
+        fresh: impl FnOnce() -> String,
+        now: Duration,
+    ) -> bool {
         let before = self.summary();
         self.is_unsaved |= self.save_at.take_if(|at| now.as_secs() >= *at).is_some();
+        self.update_admission();
         if let Some(roster) = &mut self.roster {
-            self.is_unsaved |= roster.renew(&keys.identity, now.as_secs());
             self.is_unsaved |= roster.expire(now.as_secs());
+            if self.currency == Currency::Current {
+                self.is_unsaved |= roster.finish_closing(&keys.identity, now.as_secs());
+            }
+        }
+        self.renew_lease(&keys.identity, now.as_secs());
+        if !is_urgent && self.awaits_keyring(now.as_secs()) {
+            return self.summary() != before;
         }
         // Without a roster every node trusts its own key, but others trust only the last signer.
         let is_responsible = |key: &SecretKey| {
@@ -170,6 +193,8 @@ impl Secrets {
         };
         if self.is_outdated() || !self.rivals.is_empty() {
             self.replace_secrets(&mut keyring, fresh());
+        } else if self.has_lost_keyring() {
+            // The secrets stay as they are.
         } else if now >= finish_at {
             use_newest(&mut keyring);
             remove_accepted(&mut keyring);
@@ -184,16 +209,31 @@ impl Secrets {
 
     /// Returns when [`Self::settle`] has work to do, in Unix time.
     pub(crate) fn next_due(&self, now: Duration) -> Option<Duration> {
-        let roster = self.roster.as_ref();
-        let renewal = roster.and_then(|it| it.renewal_due(&self.me, now.as_secs()));
-        let others = [renewal, roster.and_then(Roster::next_expiry), self.save_at];
-        let others = others.into_iter().flatten();
+        let expiry = self.roster.as_ref().and_then(|it| it.next_expiry(now.as_secs()));
+        let others = [self.renew_at, expiry, self.save_at].into_iter().flatten();
         others.map(Duration::from_secs).chain(self.finish_at).min()
+    }
+
+    fn has_lost_keyring(&self) -> bool {
+        self.roster.is_some() && self.keyring.is_none()
+    }
+
+    /// Returns whether a member may still send the keyring that this node has lost. Signing another
+    /// would replace the network's secret.
+    fn awaits_keyring(&self, now: u64) -> bool {
+        let has_others =
+            |it: &Roster| it.members(now).nth(1).is_some() || it.shelved().next().is_some();
+        self.has_lost_keyring()
+            && self.currency != Currency::Current
+            && self.roster.as_ref().is_some_and(has_others)
     }
 
     /// Returns the current secrets if an operator has to change them.
     fn needs_signature(&self) -> Option<Keyring> {
-        let is_due = self.is_outdated() || !self.rivals.is_empty() || self.accepts_compromised();
+        let is_due = self.is_outdated()
+            || !self.rivals.is_empty()
+            || self.accepts_compromised()
+            || self.has_lost_keyring();
         let unsigned = || self.keyring.as_deref().cloned().or_else(|| self.to_unsigned().ok());
         is_due.then(unsigned).flatten()
     }

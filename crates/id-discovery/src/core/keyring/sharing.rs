@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use id_proto::{
     MembershipProof, Network, NetworkTag, SecretState, SignedKeyring, SyncRequest,
     iroh_base::PublicKey,
-    roster::{SignedRecord, SyncResponse},
+    roster::{SignedRecord, Summary, SyncResponse},
 };
 
 use super::{MAX_MEMBERS, Refusal, Secrets};
@@ -221,10 +221,13 @@ impl Secrets {
         let wanted = self.wanted();
         let prove = |network: &Network| network.prove(&self.me, server);
         let buckets = || self.roster.as_ref().map(Roster::buckets).unwrap_or_default();
+        // The id of a lost roster lets the server recognise a member whose secret is too old.
+        let roster = self.admission.as_ref().map(|it| it.roster).filter(|_| is_pull);
+        let own = self.summary();
         SyncRequest {
             proof: Some(prove(&wanted.used)),
             more_proofs: wanted.accepted.iter().chain(self.removed()).map(prove).collect(),
-            summary: self.summary(),
+            summary: Summary { roster: own.roster.or(roster), ..own },
             buckets: is_pull.then(buckets),
         }
     }

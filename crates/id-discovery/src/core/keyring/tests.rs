@@ -1,4 +1,5 @@
 mod model;
+mod years;
 
 use id_proto::{
     Exclusion, Keyring, SecretChange,
@@ -87,7 +88,7 @@ fn founder() -> Secrets {
 fn restarted(node: &Secrets, configured: ActiveNetworks) -> Secrets {
     let (keyring, history) = (node.keyring.clone(), node.history.clone());
     let (used, roster) = (Some(node.wanted().used), node.roster.clone());
-    let persisted = PersistedSecrets { keyring, history, used, roster, is_behind: false };
+    let persisted = PersistedSecrets { keyring, history, used, roster, ..Default::default() };
     Secrets::new(node.me, configured, node.trusted.clone(), persisted)
 }
 

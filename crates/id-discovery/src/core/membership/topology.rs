@@ -150,6 +150,7 @@ impl Membership {
         let impostors = entries.filter(|it| !names.permits(&it.node_id, it.name.as_deref()));
         let impostors: Vec<_> = impostors.map(|it| it.node_id).collect();
         impostors.into_iter().for_each(|peer| self.remove(peer, Removal::Denied, now));
+        self.presence.members = names.clone();
         self.names = names;
     }
 

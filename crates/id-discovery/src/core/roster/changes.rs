@@ -1,6 +1,6 @@
 //! Turns an operator's changes and a node's join into records, or refuses them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use id_proto::{
     iroh_base::{PublicKey, SecretKey},
@@ -8,7 +8,7 @@ use id_proto::{
     roster::{Admission, RecordAction, RosterChange, SignedRecord},
 };
 
-use super::{Invite, InviteState, Roster, name_key, retention};
+use super::{Currency, Invite, InviteState, Roster, name_key, retention};
 
 /// The size above which only removals are added. Origin: a quarter holds 30,000 revocations.
 const MAX_GROWTH: usize = MAX_ROSTER_LEN / 4 * 3;
@@ -84,11 +84,22 @@ impl Roster {
         key: &SecretKey,
         now: u64,
     ) -> Result<(), RosterRefusal> {
+        self.apply_as(Currency::Current, change, key, now)
+    }
+
+    /// Like [`Self::apply`], for a copy of the roster that may lack recent joins.
+    pub(crate) fn apply_as(
+        &mut self,
+        currency: Currency,
+        change: &RosterChange,
+        key: &SecretKey,
+        now: u64,
+    ) -> Result<(), RosterRefusal> {
         let sign = |action: RecordAction| {
             let time = self.time_for(&action, now);
             SignedRecord::sign(self.id(), action, time, key)
         };
-        let actions = self.actions(change, key.public(), now)?;
+        let actions = self.actions(currency, change, key.public(), now)?;
         let records: Result<_, _> = actions.into_iter().map(sign).collect();
         self.merge(records.map_err(|_| RosterRefusal::InvalidName)?, now);
         Ok(())
@@ -105,11 +116,12 @@ impl Roster {
         me: PublicKey,
         now: u64,
     ) -> Result<(), RosterRefusal> {
-        self.actions(change, me, now).map(drop)
+        self.actions(Currency::Current, change, me, now).map(drop)
     }
 
     fn actions(
         &self,
+        currency: Currency,
         change: &RosterChange,
         me: PublicKey,
         now: u64,
@@ -119,7 +131,7 @@ impl Roster {
         }
         Ok(match change {
             RosterChange::Revoke { keys, with_members } => {
-                self.revocations(keys, *with_members, me, now)?
+                self.revocations(currency, keys, *with_members, me, now)?
             }
             RosterChange::RemoveOperator(node) => self.demotion(*node, me)?,
             _ if self.is_full() => return Err(RosterRefusal::Full),
@@ -145,7 +157,7 @@ impl Roster {
     }
 
     /// Returns whether only removals fit. Void records don't count, since they are dropped first.
-    fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         let effective = self.records().filter(|it| !retention::is_void(it, &self.0.state));
         self.size() > MAX_GROWTH && effective.map(|it| it.bytes().len()).sum::<usize>() > MAX_GROWTH
     }
@@ -222,43 +234,6 @@ impl Roster {
         Ok(in_chunks(kept, |kept| RecordAction::RemoveOperator { node, kept }))
     }
 
-    fn revocations(
-        &self,
-        keys: &[PublicKey],
-        with_members: bool,
-        me: PublicKey,
-        now: u64,
-    ) -> Result<Vec<RecordAction>, RosterRefusal> {
-        if keys.contains(&me) {
-            return Err(RosterRefusal::SelfRemoval);
-        }
-        // The machine may hold invitations that it made, and expired ones, for which it can backdate
-        // a join.
-        let exposed = self.invitations().iter().filter(|(_, it)| match it.state(now) {
-            InviteState::Open => keys.contains(&it.by),
-            InviteState::Expired => true,
-            InviteState::Used | InviteState::Revoked => false,
-        });
-        let named =
-            keys.iter().filter(|_| with_members).filter_map(|key| self.invitations().get(key));
-        let members = named.flat_map(|it| &it.users).filter(|it| **it != me);
-        let all: BTreeSet<_> =
-            keys.iter().chain(members).chain(exposed.map(|(key, _)| key)).copied().collect();
-        let revoke = |key: &PublicKey| {
-            let users = self.invitations().get(key).into_iter().flat_map(|it| &it.users);
-            let users = users.map(|node| *node.as_bytes());
-            let kept = users.chain(self.valid_records_of(*key).map(SignedRecord::hash)).collect();
-            in_chunks(kept, |kept| RecordAction::Revoke { key: *key, kept })
-        };
-        Ok(all.difference(self.revoked()).flat_map(revoke).collect())
-    }
-
-    fn valid_records_of(&self, operator: PublicKey) -> impl Iterator<Item = &SignedRecord> {
-        let authority = &self.0.state.authority;
-        let records = authority.is_ranked(&operator).then(|| self.records()).into_iter().flatten();
-        records.filter(move |it| it.author == operator && authority.counts(it))
-    }
-
     /// Adds the join of a node that is not a member yet. Other members accept the record without
     /// these checks, because they cannot know when it was made.
     pub(crate) fn sponsor(&mut self, record: SignedRecord, now: u64) -> Result<(), JoinRefusal> {
@@ -308,37 +283,10 @@ impl Roster {
             own.is_some_and(|it| it.name.is_none() && it.created >= invite.created)
         })
     }
-
-    /// Returns when an ephemeral member should renew its lease: after half of it. A lapsed lease is
-    /// renewed only while its invitation is open.
-    pub(crate) fn renewal_due(&self, node: &PublicKey, now: u64) -> Option<u64> {
-        let member = self.0.state.members.get(node)?;
-        let invite = self.invitations().get(&member.invitation?)?;
-        let due = member.expires?.saturating_sub(u64::from(invite.lease_secs? / 2));
-        (member.is_current(now) || invite.state(now) == InviteState::Open).then_some(due)
-    }
-
-    /// Signs a record that renews the lease of `key`'s node, if it has a renewable one.
-    pub(crate) fn renewal(&self, key: &SecretKey, now: u64) -> Option<SignedRecord> {
-        let me = key.public();
-        self.renewal_due(&me, now)?;
-        let used = self.0.state.members.get(&me)?.invitation?;
-        let own = self.records().find(|it| {
-            matches!(&it.action, RecordAction::Join { voucher, .. }
-                if it.author == me && voucher.invitation() == used)
-        })?;
-        SignedRecord::sign(self.id(), own.action.clone(), now, key).ok()
-    }
-
-    /// Renews the lease of `key`'s node if that is due. Returns whether it did.
-    pub(crate) fn renew(&mut self, key: &SecretKey, now: u64) -> bool {
-        self.renewal_due(&key.public(), now).is_some_and(|at| now >= at)
-            && self.merge(self.renewal(key, now).into_iter().collect(), now)
-    }
 }
 
 /// Splits a list over as many records as it needs, at least one.
-fn in_chunks(
+pub(super) fn in_chunks(
     kept: Vec<[u8; 32]>,
     action: impl Fn(Vec<[u8; 32]>) -> RecordAction,
 ) -> Vec<RecordAction> {

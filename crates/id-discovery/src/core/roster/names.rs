@@ -1,6 +1,10 @@
 //! Assigns each name to at most one member.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+    sync::Arc,
+};
 
 use id_proto::{iroh_base::PublicKey, limits::MAX_NAME_LEN};
 
@@ -15,13 +19,24 @@ pub fn name_key(name: &str) -> String {
     name.trim().trim_end_matches('.').to_lowercase()
 }
 
-/// The owner of each reserved name. Cheap to clone.
+/// The owner of each reserved name, and the members that never expire. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ReservedNames(Arc<BTreeMap<String, PublicKey>>);
+pub(crate) struct ReservedNames {
+    owners: Arc<BTreeMap<String, PublicKey>>,
+    permanent: Arc<BTreeSet<PublicKey>>,
+}
 
 impl ReservedNames {
+    pub(super) fn with_permanent(self, permanent: BTreeSet<PublicKey>) -> Self {
+        Self { permanent: Arc::new(permanent), ..self }
+    }
+
+    pub(crate) fn is_permanent(&self, node: &PublicKey) -> bool {
+        self.permanent.contains(node)
+    }
+
     pub(crate) fn owner(&self, name: &str) -> Option<&PublicKey> {
-        (!self.0.is_empty()).then(|| self.0.get(&name_key(name))).flatten()
+        (!self.owners.is_empty()).then(|| self.owners.get(&name_key(name))).flatten()
     }
 
     /// Returns whether `node` may announce `name`.
@@ -49,7 +64,8 @@ pub(super) fn assign(mut claims: Vec<Claim>) -> (Vec<(PublicKey, String)>, Reser
     let (mut won, lost): (Vec<_>, Vec<_>) = claims.into_iter().partition(|it| take(it) == it.node);
     let renamed = lost.into_iter().map(|it| Claim { name: with_id(&it.name, &it.node), ..it });
     won.extend(renamed.filter(|it| take(it) == it.node));
-    (won.into_iter().map(|it| (it.node, it.name)).collect(), ReservedNames(Arc::new(owners)))
+    let names = ReservedNames { owners: Arc::new(owners), ..ReservedNames::default() };
+    (won.into_iter().map(|it| (it.node, it.name)).collect(), names)
 }
 
 /// Appends the start of `node` to `name`, which is shortened to fit.

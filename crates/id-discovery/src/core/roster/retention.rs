@@ -1,7 +1,10 @@
 //! Bounds a roster. Each rule depends only on the records and the time, so that nodes drop the same
 //! records and need no tombstones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use id_proto::{
     iroh_base::PublicKey,
@@ -36,8 +39,24 @@ pub(super) fn expiry(record: &SignedRecord, state: &State) -> Option<u64> {
     end.checked_next_multiple_of(EXPIRY_STEP)
 }
 
+/// Returns the Unix times at which `record` is held, if that depends on the time.
+pub(super) fn validity(record: &SignedRecord, state: &State) -> Option<Range<u64>> {
+    let start = match record.action {
+        RecordAction::Join { .. } => record.time.saturating_sub(MAX_CLOCK_SKEW.as_secs()),
+        _ => 0,
+    };
+    Some(start..expiry(record, state)?)
+}
+
 /// Drops the records that have no effect, have expired or don't fit. Returns whether any were.
-pub(super) fn prune(records: &mut Records, origin: &Origin, state: &State, now: u64) -> bool {
+/// `on_untimely` gets those that another time would have kept.
+pub(super) fn prune(
+    records: &mut Records,
+    origin: &Origin,
+    state: &State,
+    now: u64,
+    mut on_untimely: impl FnMut(&SignedRecord, Range<u64>),
+) -> bool {
     let n_before = records.len();
     let joins = current_joins(records, state, now);
     records.retain(|hash, record| {
@@ -46,7 +65,13 @@ pub(super) fn prune(records: &mut Records, origin: &Origin, state: &State, now: 
             RecordAction::Join { .. } => joins.contains(hash),
             _ => state.authority.is_ranked(&record.author),
         };
-        has_effect && expiry(record, state).is_none_or(|at| now < at)
+        match validity(record, state).filter(|it| !it.contains(&now)) {
+            Some(valid) => {
+                on_untimely(record, valid);
+                false
+            }
+            None => has_effect,
+        }
     });
     truncate(records, state, MAX_ROSTER_LEN);
     records.len() < n_before

@@ -1,6 +1,10 @@
 //! Derives members, invitations and revocations from the records that count.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::LazyLock,
+};
 
 use id_proto::{
     iroh_base::{PublicKey, SecretKey},
@@ -16,6 +20,10 @@ use super::{
 
 /// Maximum number of exclusions that a keyring lists singly. Origin: half of what fits into one.
 const MAX_EXCLUSIONS: usize = 4000;
+
+/// The key of a `Revoke` record whose `kept` lists invitations that an operator has yet to close. It
+/// is no node's id. Earlier releases ignore that list.
+pub(super) static CLOSING: LazyLock<PublicKey> = LazyLock::new(|| marker([]));
 
 /// An admitted node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,6 +97,8 @@ pub struct Invite {
     pub users: BTreeSet<PublicKey>,
     /// The users that stay members, if it is revoked.
     kept: Option<BTreeSet<[u8; 32]>>,
+    /// Whether a revocation has asked for its closure, without deciding which users stay.
+    is_closing: bool,
     /// Whether its record counts.
     is_valid: bool,
 }
@@ -106,7 +116,7 @@ pub enum InviteState {
 impl Invite {
     /// Returns the invitation's state at `now`.
     pub fn state(&self, now: u64) -> InviteState {
-        if self.kept.is_some() || !self.is_valid {
+        if self.kept.is_some() || self.is_closing || !self.is_valid {
             InviteState::Revoked
         } else if self.lease_secs.is_none() && !self.users.is_empty() {
             InviteState::Used
@@ -117,6 +127,11 @@ impl Invite {
         }
     }
 
+    /// Returns whether it admits no further node, but an operator has yet to list those that stay.
+    pub fn is_closing(&self) -> bool {
+        self.is_closing && self.kept.is_none()
+    }
+
     /// Returns whether two nodes used a single-use invitation. Nothing tells the invited one from
     /// the other, so it admits neither.
     fn is_reused(&self) -> bool {
@@ -124,7 +139,7 @@ impl Invite {
     }
 
     /// Returns why the invitation does not admit its user `node`.
-    fn refusal(&self, node: &PublicKey) -> Option<Removal> {
+    pub(super) fn refusal(&self, node: &PublicKey) -> Option<Removal> {
         if !self.is_valid {
             Some(Removal::OperatorRemoved)
         } else if self.kept.as_ref().is_some_and(|kept| !kept.contains(node.as_bytes())) {
@@ -155,7 +170,10 @@ pub(super) struct State {
     /// that expires. They keep the name, because earlier releases assign it to them too.
     pub(super) held_names: BTreeMap<PublicKey, u64>,
     pub(super) exclusions: BTreeSet<PublicKey>,
-    pub(super) next_expiry: Option<u64>,
+    /// The keys of the reusable invitations.
+    pub(super) reusable: Vec<PublicKey>,
+    /// The Unix times at which no record has to be dropped.
+    pub(super) valid: Range<u64>,
 }
 
 impl State {
@@ -173,7 +191,8 @@ impl State {
             lookalikes: BTreeSet::new(),
             held_names: BTreeMap::new(),
             exclusions: BTreeSet::new(),
-            next_expiry: None,
+            reusable: Vec::new(),
+            valid: 0..u64::MAX,
         };
         // The sort is stable, so hashes break ties.
         let mut by_time: Vec<_> = records.values().collect();
@@ -192,7 +211,10 @@ impl State {
         state.lookalikes = self_named.into_iter().filter(|it| state.is_lookalike(it)).collect();
         by_time.iter().for_each(|it| state.add_dispute(it));
         state.exclusions = state.exclusions();
-        state.next_expiry = by_time.iter().filter_map(|it| retention::expiry(it, &state)).min();
+        let reusable = state.invitations.iter().filter(|(_, it)| it.lease_secs.is_some());
+        state.reusable = reusable.map(|(key, _)| *key).collect();
+        let valid = by_time.iter().filter_map(|it| retention::validity(it, &state));
+        state.valid = valid.fold(0..u64::MAX, |all, it| overlap(&all, &it));
         state
     }
 
@@ -212,6 +234,7 @@ impl State {
                 lease_secs: *lease_secs,
                 users: BTreeSet::new(),
                 kept: None,
+                is_closing: false,
                 is_valid,
             };
             self.invitations.insert(*key, invite);
@@ -224,6 +247,12 @@ impl State {
                 self.revoked.insert(*key);
                 if let Some(invite) = self.invitations.get_mut(key) {
                     invite.kept.get_or_insert_default().extend(kept);
+                }
+                for closing in kept.iter().filter(|_| *key == *CLOSING) {
+                    self.invitations
+                        .get_mut(closing)
+                        .into_iter()
+                        .for_each(|it| it.is_closing = true);
                 }
             }
             RecordAction::Join { voucher, .. } => {
@@ -284,7 +313,8 @@ impl State {
     }
 
     fn remove_revoked(&mut self) {
-        for node in self.revoked.iter().filter(|it| !self.invitations.contains_key(*it)) {
+        let is_node = |key: &&PublicKey| !self.invitations.contains_key(*key) && **key != *CLOSING;
+        for node in self.revoked.iter().filter(is_node) {
             let former = self.former.remove(node).and_then(|it| it.name);
             let name = self.members.get(node).and_then(|it| it.name.clone()).or(former);
             self.former.insert(*node, Former { name, why: Removal::Revoked });
@@ -302,7 +332,8 @@ impl State {
         for (node, name) in assigned {
             self.members.entry(node).and_modify(|it| it.name = Some(name));
         }
-        self.names = names;
+        let permanent = self.members.iter().filter(|(_, it)| it.expires.is_none());
+        self.names = names.with_permanent(permanent.map(|(node, _)| *node).collect());
     }
 
     fn find_held_names(&mut self, self_named: &BTreeSet<PublicKey>) {
@@ -351,6 +382,10 @@ impl State {
             false => all,
         }
     }
+}
+
+pub(super) fn overlap(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
+    one.start.max(other.start)..one.end.min(other.end)
 }
 
 /// Returns a key that stands for `keys` in a list of exclusions.

@@ -1,3 +1,5 @@
+mod age;
+
 use id_proto::roster::{RosterChange, Voucher};
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 
@@ -60,6 +62,13 @@ fn join_record(roster: &Roster, invitation: u8, node: u8, name: &str, now: u64) 
 fn joined(roster: &Roster, invitation: u8, node: u8, now: u64) -> Result<Roster, JoinRefusal> {
     let mut roster = roster.clone();
     roster.sponsor(join_record(&roster, invitation, node, "Laptop", now), now).map(|()| roster)
+}
+
+/// Renews the lease of a node if that is due.
+fn renew(roster: &mut Roster, node: u8, now: u64) -> bool {
+    let join = roster.leases_of(&id(node))[0].action.clone();
+    roster.renewal_due(&id(node), &join, now).is_some_and(|at| now >= at)
+        && roster.renew(&key(node), &join, now)
 }
 
 fn members(roster: &Roster) -> Vec<u8> {
@@ -208,14 +217,14 @@ fn ephemeral_member_expires_unless_it_renews() {
     let open = after(&office(), 1, &invite(50, Some("web"), Some(DAY)));
     let mut roster = joined(&joined(&open, 50, 7, NOW).unwrap(), 50, 8, NOW).unwrap();
     let (n_records, day) = (roster.records().len(), u64::from(DAY));
-    assert!(!roster.renew(&key(7), NOW + day / 2 - 1) && roster.renew(&key(7), NOW + day / 2));
+    assert!(!renew(&mut roster, 7, NOW + day / 2 - 1) && renew(&mut roster, 7, NOW + day / 2));
     assert_eq!(roster.records().len(), n_records, "a renewal replaces the join");
     assert!(
         roster.member(&id(7), NOW + day).is_some() && roster.member(&id(8), NOW + day).is_none()
     );
     let future = join_record(&roster, 50, 8, "web", NOW + 100 * day);
     assert!(!roster.merge(vec![future], NOW + day / 2));
-    while let Some(at) = roster.next_expiry() {
+    while let Some(at) = roster.next_expiry(u64::MAX) {
         assert!(roster.expire(at));
     }
     assert_eq!(roster.digest(), office().digest(), "neither members nor invitation leave a trace");
@@ -324,7 +333,7 @@ fn lapsed_lease_is_renewed_only_while_its_invitation_is_open() {
         (member.clone(), NOW + HOUR + 1, false),
         (after(&member, 1, &revoke(50)), NOW + 100, false),
     ] {
-        assert_eq!(roster.renew(&key(9), now), is_renewed);
+        assert_eq!(renew(&mut roster, 9, now), is_renewed);
         assert_eq!(roster.member(&id(9), now).is_some(), is_renewed);
     }
 }

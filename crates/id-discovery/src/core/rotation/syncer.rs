@@ -8,6 +8,7 @@ use id_proto::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
+use super::freshness::{Attendance, Freshness};
 use crate::core::{
     KeyringHint, Now, View,
     keyring::Secrets,
@@ -21,6 +22,10 @@ use crate::core::{
 /// peer that announces it. All would ask the first. Origin: a guess; ten slow hops.
 const NEIGHBOURS_FIRST: Duration = Duration::from_secs(5);
 
+/// Interval of the pulls of a node that needs a sponsor, or of an operator that has yet to see its
+/// roster at another member. Origin: half of the minute within which a node recovers.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
 #[derive(Debug)]
 pub(crate) struct Syncer {
     schedule: KeyringSync,
@@ -33,14 +38,30 @@ pub(crate) struct Syncer {
     n_polls: u32,
     /// The present peers that are or were neighbours, until they are asked as suspects.
     linked: BTreeSet<PublicKey>,
+    freshness: Freshness,
+    retry_at: Option<Duration>,
+    /// Whether a poll has found the node still without most of its peers, until [`Self::take_search`].
+    wants_search: bool,
     rng: StdRng,
 }
 
 impl Syncer {
     pub(crate) fn new(remembered: Vec<EndpointAddr>, seed: u64, now: Duration) -> Self {
         let (schedule, rng) = (KeyringSync::new(now), StdRng::seed_from_u64(seed));
-        let (queue, links, unqueued, linked) = Default::default();
-        Self { schedule, queue, links, unqueued, remembered, n_polls: 0, linked, rng }
+        let (queue, links, unqueued, linked, freshness) = Default::default();
+        Self {
+            schedule,
+            queue,
+            links,
+            unqueued,
+            remembered,
+            n_polls: 0,
+            linked,
+            freshness,
+            retry_at: None,
+            wants_search: false,
+            rng,
+        }
     }
 
     pub(crate) fn due(&self) -> Option<Duration> {
@@ -104,6 +125,9 @@ impl Syncer {
             return self.queue.on_ended(&job);
         };
         self.queue.on_pulled(&job, [theirs, secrets.summary()], now);
+        if theirs == secrets.summary() && secrets.is_listed(&job.peer.id, 0) {
+            self.freshness.on_agreement(now);
+        }
         // The peer lacks something of this node's.
         if theirs != secrets.summary() && !self.links.notify(&job.peer.id) {
             self.queue.notify(job.peer, now);
@@ -122,6 +146,75 @@ impl Syncer {
         }
     }
 
+    /// Follows the clock and the node's connection. Call it before each change of the roster, and at
+    /// least once in each review interval. Returns whether the secrets have to be settled.
+    pub(crate) fn review(&mut self, secrets: &mut Secrets, view: &View, now: Now) -> bool {
+        let Some(roster) = secrets.roster().cloned() else {
+            self.retry_while(secrets.has_lost_roster(), view, now.mono);
+            return false;
+        };
+        let (me, unix) = (secrets.me(), now.unix.as_secs());
+        if self.freshness.observe(view.isolated, now) {
+            // A wrong clock has dropped records, and has made earlier pulls seem useless.
+            self.queue.forget_differences();
+            self.links.forget_reports();
+            self.retry_at = Some(now.mono);
+            self.retry_while(true, view, now.mono);
+        }
+        let is_member = |peer: &PublicKey| roster.member(peer, unix).is_some();
+        if !view.isolated && self.links.agreeing(secrets.summary()).any(is_member) {
+            self.freshness.on_agreement(now.mono);
+        }
+        let is_operator = roster.operators().contains(&me);
+        let is_unsure = is_operator && !self.freshness.has_agreed();
+        self.retry_while(is_unsure || secrets.needs_sponsor(unix), view, now.mono);
+        let attendance = || {
+            let others = || roster.members(unix).filter(|(id, _)| **id != me);
+            let is_missing = |id: &PublicKey| view.entry(id).is_none() && !view.is_excused(id);
+            let permanent = others().filter(|(_, member)| member.expires.is_none());
+            Attendance {
+                n_present: others().filter(|(id, _)| view.entry(id).is_some()).count(),
+                n_missing: permanent.filter(|(id, _)| is_missing(id)).count(),
+                misses_senior: roster
+                    .operators()
+                    .iter()
+                    .take_while(|it| **it != me)
+                    .any(is_missing),
+            }
+        };
+        is_operator && secrets.set_currency(self.freshness.currency(attendance, now.mono))
+    }
+
+    /// Pulls from a random neighbour at intervals, while that `is_needed`.
+    fn retry_while(&mut self, is_needed: bool, view: &View, now: Duration) {
+        if self.retry_at.take_if(|at| now >= *at || !is_needed).is_some() && is_needed {
+            let neighbour = view.neighbours.iter().copied().choose(&mut self.rng);
+            self.unqueued.extend(neighbour.map(EndpointAddr::from));
+        }
+        if is_needed {
+            self.retry_at.get_or_insert(now + RETRY_INTERVAL);
+        }
+    }
+
+    /// Returns whether to search the local network for known peers. They may have moved to other
+    /// addresses, and to a secret under whose name this node does not look.
+    pub(crate) fn take_search(&mut self) -> bool {
+        std::mem::take(&mut self.wants_search)
+    }
+
+    /// Pulls from some of the nodes that a search has found. A stranger could hand over the backdated
+    /// join of a revoked machine, so only known peers that are missing are asked.
+    pub(crate) fn on_found(&mut self, nodes: Vec<EndpointAddr>, secrets: &Secrets, view: &View) {
+        let is_missed = |id: &PublicKey| {
+            let is_known = secrets.is_listed(id, 0)
+                || view.gone_entry(id).is_some()
+                || self.remembered.iter().any(|it| it.id == *id);
+            is_known && *id != secrets.me() && (view.isolated || view.entry(id).is_none())
+        };
+        let missed = nodes.into_iter().filter(|it| is_missed(&it.id));
+        self.unqueued.extend(missed.sample(&mut self.rng, MAX_POLLED));
+    }
+
     /// Runs the timers, given the merged `view`.
     pub(crate) fn poll(
         &mut self,
@@ -138,6 +231,10 @@ impl Syncer {
         self.unqueued.extend(self.schedule.take_peer(now, random, neighbour).map(Into::into));
         if let Some(n) = self.schedule.take_due_poll(now) {
             let n = if secrets.revoking_roster().is_some() { 1 } else { n };
+            self.wants_search = self.n_polls > 0
+                && secrets.revoking_roster().is_none()
+                && (view.gone_unsorted().any(|it| it.state.is_missing())
+                    || view.isolated && !self.remembered.is_empty());
             self.poll_known(n, secrets, view, bootstrap);
         }
         let has_roster = secrets.roster().is_some();

@@ -1,5 +1,6 @@
 //! Founds or joins a roster, before the node starts.
 
+mod rejoin;
 mod search;
 mod transition;
 
@@ -30,7 +31,10 @@ use rand::seq::IteratorRandom;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
+pub(super) use self::rejoin::redeem_before_start;
+use self::rejoin::stay;
 pub use self::{
+    rejoin::join_before_start,
     search::Search,
     transition::{Request, Stored, Transition},
 };
@@ -246,11 +250,9 @@ pub(super) async fn redeem(
         off_thread(dir, move |dir| resume(dir, &stored, &from)).await?;
     }
     if let (Some(dir), Some(Transition::Stay | Transition::Resume(_))) = (dir, &transition)
-        && let Some(network) = dir.network()?
+        && let Some(enrolled) = stay(endpoint, dir, (invitation, hosts), name.clone()).await?
     {
-        let hosts = [hosts, &dir.load_hosts()].concat();
-        off_thread(dir, move |dir| Ok(dir.save_hosts(&hosts)?)).await?;
-        return Ok(Enrolled::saved(network, None, None));
+        return Ok(enrolled);
     }
     let client = &Client::new(endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
     let voucher = Voucher::sign(&invitation.key, invitation.roster, &endpoint.id());

@@ -160,6 +160,15 @@ impl Settings {
         self.state.lock().await.config.bootstrap.clone()
     }
 
+    pub(super) async fn uses_mdns(&self) -> bool {
+        self.state.lock().await.config.mdns
+    }
+
+    /// Returns the configured name.
+    pub(super) async fn name(&self) -> Option<String> {
+        self.state.lock().await.config.name.clone()
+    }
+
     /// Joins another network and appends it to `networks`.
     pub(super) async fn join(
         &self,

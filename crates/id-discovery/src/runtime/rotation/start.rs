@@ -128,8 +128,9 @@ impl Launch {
         let (dir, name) = (self.config.data_dir.as_ref(), self.config.name.clone());
         let claim = dir.map(|dir| dir.claim_secrets().ok_or(NodeError::DataDirShared));
         let claim = claim.transpose()?;
+        let (endpoint, invitation) = (&self.endpoint, (invitation, hosts));
         let enrolled =
-            enrolment::redeem(&self.endpoint, dir, (invitation, hosts), name, search).await?;
+            enrolment::redeem_before_start(endpoint, dir, invitation, name, search).await?;
         self.secrets.network = enrolled.network.clone();
         Ok(Prepared { launch: self, claim, enrolled: Some(enrolled) })
     }

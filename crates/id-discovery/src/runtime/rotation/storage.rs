@@ -6,10 +6,10 @@ use id_proto::{Network, iroh_base::PublicKey, roster::Digest};
 
 use crate::{
     core::{
-        keyring::{PersistedSecrets, Secrets},
+        keyring::{Admission, PersistedSecrets, Secrets},
         roster::Roster,
     },
-    store::data_dir::{DataDir, DataDirError, KeptKeyring},
+    store::data_dir::{DataDir, DataDirError, KeptKeyring, admission},
 };
 
 /// Returns the state of the previous run, and its `keyring` file. `now` is the Unix time.
@@ -20,6 +20,7 @@ pub(super) fn load(dir: &DataDir, now: Duration) -> (PersistedSecrets, KeptKeyri
         history: kept.history.clone(),
         used: dir.network().ok().flatten(),
         roster: dir.load_roster(now.as_secs()),
+        admission: admission::read(dir.path()),
         is_behind: dir.is_marked_behind(&kept),
     };
     (persisted, kept)
@@ -29,6 +30,7 @@ pub(super) fn load(dir: &DataDir, now: Duration) -> (PersistedSecrets, KeptKeyri
 #[derive(Debug)]
 pub(super) struct Snapshot {
     roster: Option<Roster>,
+    admission: Option<Admission>,
     pub(super) kept: KeptKeyring,
     used: Network,
 }
@@ -43,7 +45,8 @@ impl Snapshot {
             network: Some(used.tag()),
             history: secrets.history().clone(),
         };
-        Self { roster: secrets.roster().cloned(), kept, used }
+        let (roster, admission) = (secrets.roster().cloned(), secrets.admission().cloned());
+        Self { roster, admission, kept, used }
     }
 
     pub(super) fn network(&self) -> &Network {
@@ -57,6 +60,7 @@ impl Snapshot {
             history: self.kept.history.clone(),
             used: Some(self.used),
             roster: self.roster,
+            admission: self.admission,
             is_behind: false,
         };
         (persisted, self.kept)
@@ -107,6 +111,7 @@ impl Storage {
                 dir.unmark_behind(&before);
             }
         }
-        dir.save_network(&snapshot.used).map(drop)
+        dir.save_network(&snapshot.used)?;
+        snapshot.admission.iter().try_for_each(|it| dir.save_admission(it))
     }
 }

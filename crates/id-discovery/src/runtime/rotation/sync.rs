@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use id_client::{AskError, Client, FailKind};
+use id_client::{AskError, Client, FailKind, Session};
 use id_proto::{
     Network, SyncRequest,
     iroh_base::{EndpointAddr, PublicKey},
@@ -15,8 +15,8 @@ use super::{merged_view::Networks, task::Parts};
 use crate::{
     core::{
         KeyringHint, Role,
-        roster::Roster,
-        rotation::Syncer,
+        roster::{JoinRefusal, Roster},
+        rotation::{Syncer, freshness::REVIEW_INTERVAL},
         sync_queue::{SyncJob, SyncKind},
     },
     gossip::Notice,
@@ -28,6 +28,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout of a whole request. Origin: the server gives up then.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Minimum interval between searches of the local network. Origin: that of a lone node's polls.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A finished request.
 #[derive(Debug)]
@@ -43,12 +46,17 @@ pub(super) struct SyncDriver {
     networks: watch::Receiver<Networks>,
     syncer: Syncer,
     pub(super) in_flight: JoinSet<Outcome>,
+    /// The running search of the local network, and the earliest time of the next.
+    pub(super) search: JoinSet<Vec<EndpointAddr>>,
+    search_at: Duration,
+    reviewed_at: Duration,
 }
 
 impl SyncDriver {
     pub(super) fn new(parts: Parts, networks: watch::Receiver<Networks>) -> Self {
         let syncer = Syncer::new(Vec::new(), random(), parts.now().mono);
-        Self { parts, networks, syncer, in_flight: JoinSet::new() }
+        let (in_flight, search, search_at, reviewed_at) = Default::default();
+        Self { parts, networks, syncer, in_flight, search, search_at, reviewed_at }
     }
 
     /// Polls all known peers again, at the start and whenever the trusted operators may differ.
@@ -67,7 +75,30 @@ impl SyncDriver {
     }
 
     pub(super) fn due(&self) -> Option<Duration> {
-        self.syncer.due().filter(|_| self.may_request())
+        let has_roster = self.parts.handle.lock().admission().is_some();
+        let review = has_roster.then_some(self.reviewed_at + REVIEW_INTERVAL);
+        self.syncer.due().filter(|_| self.may_request()).into_iter().chain(review).min()
+    }
+
+    /// Follows the clock and the node's connection. Returns whether the secrets have to be settled.
+    pub(super) fn review(&mut self) -> bool {
+        let (now, view) = (self.parts.now(), self.parts.handle.view.borrow().clone());
+        self.reviewed_at = now.mono;
+        self.may_request() && self.syncer.review(&mut self.parts.handle.lock(), &view, now)
+    }
+
+    pub(super) fn on_found(&mut self, nodes: Vec<EndpointAddr>) {
+        let view = self.parts.handle.view.borrow().clone();
+        self.syncer.on_found(nodes, &self.parts.handle.lock(), &view);
+    }
+
+    async fn search_if_due(&mut self) {
+        let now = self.parts.now().mono;
+        if self.syncer.take_search() && now >= self.search_at && self.parts.live.uses_mdns().await {
+            self.search_at = now + SEARCH_INTERVAL;
+            #[cfg(feature = "mdns")]
+            self.search.spawn(crate::bootstrap::mdns::browse::private_nodes());
+        }
     }
 
     /// Handles a hint. Returns its sender if it has changed the roster.
@@ -86,6 +117,10 @@ impl SyncDriver {
     /// Records the end of a request, after its response was merged.
     pub(super) fn on_outcome(&mut self, outcome: Outcome, has_changed: bool) {
         let (Outcome { job, result, is_legacy }, now) = (outcome, self.parts.now().mono);
+        let is_refusal = result.as_ref().is_err_and(is_closed);
+        if job.kind == SyncKind::Pull && (is_refusal || result.is_ok()) {
+            self.parts.handle.lock().note_response(job.peer.id, is_refusal, self.parts.unix());
+        }
         if result.as_ref().is_err_and(|error| error.kind != FailKind::Unsupported) {
             return self.syncer.on_failed(job, now);
         }
@@ -98,6 +133,7 @@ impl SyncDriver {
             let bootstrap = self.parts.live.bootstrap().await;
             let (now, view) = (self.parts.now().mono, self.parts.handle.view.borrow().clone());
             self.syncer.poll(&self.parts.handle.lock(), &view, &bootstrap, now);
+            self.search_if_due().await;
             self.send_due().await;
         }
     }
@@ -126,18 +162,47 @@ impl SyncDriver {
         let may_fall_back = job.kind == SyncKind::Pull && secrets.roster().is_none();
         let fallback = may_fall_back.then(|| (wanted.all().cloned().collect(), secrets.version()));
         let roster = secrets.roster().filter(|_| job.kind == SyncKind::Pull).cloned();
+        let (key, now) = (self.parts.host.endpoint.secret_key(), self.parts.unix());
+        let id = secrets.admission().map(|it| it.roster).filter(|_| job.kind == SyncKind::Pull);
+        let sign = |join| SignedRecord::sign(id?, join, now, key).ok();
+        let joins = secrets.applications(now).into_iter().filter_map(sign).collect();
+        let application = Application { joins, comes_first: secrets.needs_sponsor(now) };
         drop(secrets);
-        let (key, now) = (self.parts.host.endpoint.secret_key().clone(), self.parts.unix());
-        let own = roster.clone();
-        let renewal = move || own?.renewal(&key, now);
         let view = self.parts.handle.view.borrow().clone();
         if let Some(entry) = view.entry(&job.peer.id).or_else(|| view.gone_entry(&job.peer.id)) {
             let announced = entry.announcement.endpoint_addr();
             job.peer.addrs.extend(self.parts.policy(&wanted.used).select(announced).addrs);
         }
         let client = Client::new(self.parts.host.endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
-        self.in_flight.spawn(perform(client, job, request, roster, renewal, fallback));
+        self.in_flight.spawn(perform(client, job, request, roster, application, fallback));
     }
+}
+
+/// The joins that a node presents if the peer does not list it.
+struct Application {
+    joins: Vec<SignedRecord>,
+    /// Whether the node knows that it is not listed. A `Sync` might then succeed without admitting it.
+    comes_first: bool,
+}
+
+impl Application {
+    /// Returns the first admission or else the last failure, unless there is no join to present.
+    async fn submit(&mut self, session: &Session) -> Option<Result<SyncResponse, AskError>> {
+        let mut last = None;
+        for join in std::mem::take(&mut self.joins) {
+            if last.insert(session.join_roster(&join).await).is_ok() {
+                break;
+            }
+        }
+        last
+    }
+}
+
+/// Returns whether a sponsor has refused an invitation for good. Refusals have no codes of their own.
+fn is_closed(error: &AskError) -> bool {
+    let refusals = [JoinRefusal::Used, JoinRefusal::Expired, JoinRefusal::Revoked];
+    error.kind == FailKind::NotMember
+        && refusals.iter().any(|it| error.message.contains(&it.to_string()))
 }
 
 /// Makes a `Sync` request. `fallback` has the networks and the version for a `Keyring` request, in
@@ -147,16 +212,21 @@ async fn perform(
     job: SyncJob,
     request: SyncRequest,
     roster: Option<Roster>,
-    renewal: impl FnOnce() -> Option<SignedRecord>,
+    mut application: Application,
     fallback: Option<(Vec<Network>, u64)>,
 ) -> Outcome {
     let result = async {
         let session = client.connect(job.peer.clone()).await?;
+        if application.comes_first
+            && let Some(Ok(admitted)) = application.submit(&session).await
+        {
+            return Ok(admitted);
+        }
         let has = move |hash: &_| roster.as_ref().is_some_and(|it| it.contains(hash));
         match session.sync_new_records(request, has).await {
             // The lease has lapsed in the peer's roster, and the secret has changed since.
             Err(error) if error.kind == FailKind::NotMember => {
-                session.join_roster(&renewal().ok_or(error)?).await
+                application.submit(&session).await.unwrap_or(Err(error))
             }
             result => result,
         }

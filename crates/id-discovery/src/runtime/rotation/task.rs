@@ -1,18 +1,20 @@
 //! The task that applies changes of the secrets and the roster: it signs, saves and spreads them.
 
+mod warnings;
+
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
 use id_proto::{
     Network, NetworkTag, SignedKeyring,
     iroh_base::{EndpointAddr, PublicKey, SecretKey},
-    roster::{Summary, SyncResponse},
+    roster::{RosterInvitation, Summary, SyncResponse},
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{sleep_until, timeout},
 };
-use tracing::{info, warn};
+use tracing::info;
 
 use super::{
     SecretSettings, fresh_secret,
@@ -50,6 +52,8 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) enum Request {
     /// Apply reloaded settings.
     Configure(Box<SecretSettings>, oneshot::Sender<()>),
+    /// Use this invitation from now on.
+    Offer(Box<RosterInvitation>),
     /// Stop and release all resources.
     Stop,
 }
@@ -94,7 +98,7 @@ pub(super) struct RotationTask {
     lease_end: Option<Duration>,
     /// Whether the roster's size was logged.
     has_warned_of_size: bool,
-    /// The untrusted signers, foreign rosters and unlisted nodes that were logged.
+    /// The untrusted signers, foreign rosters, unlisted nodes and expiring invitations that were logged.
     warned_of: BTreeSet<[u8; 32]>,
 }
 
@@ -168,11 +172,13 @@ impl RotationTask {
         loop {
             self.forget_expired().await;
             self.log_standing();
+            self.warn_of_expiry();
             let due = self.due();
             let at = clock.instant(due.unwrap_or_default());
             tokio::select! {
                 request = requests.recv() => match request {
                     Some(Request::Stop) | None => break,
+                    Some(Request::Offer(invitation)) => self.on_invitation(&invitation).await,
                     Some(Request::Configure(settings, done)) => {
                         self.configure(*settings).await;
                         let _ = done.send(());
@@ -184,6 +190,7 @@ impl RotationTask {
                 Some(ended) = self.syncer.in_flight.join_next() => if let Ok(outcome) = ended {
                     self.on_outcome(outcome).await;
                 },
+                Some(Ok(nodes)) = self.syncer.search.join_next() => self.syncer.on_found(nodes),
                 Some(_) = self.switch.leaving.join_next() => {}
                 changed = views.changed() => match changed {
                     Ok(()) => drop(views.borrow_and_update()),
@@ -234,12 +241,12 @@ impl RotationTask {
             .min()
     }
 
-    /// Does the work that is due at a Unix time. After a suspension, this has to precede any change
-    /// of the roster, which would drop this node's lapsed lease.
+    /// Does the work that is due at a Unix time. This has to precede any change of the roster, since
+    /// the machine may have been suspended.
     async fn settle_due(&mut self) {
         let now = self.parts.now().unix;
         let own = self.parts.handle.lock().next_due(now);
-        if own.is_some_and(|at| now >= at) {
+        if self.syncer.review() || own.is_some_and(|at| now >= at) {
             self.commit(None).await;
         }
     }
@@ -293,48 +300,8 @@ impl RotationTask {
         if has_changed {
             self.commit(Some(peer)).await;
         }
-        // The inviter may still name its operators.
-        let is_learning = self.kept_trust.is_empty() && !self.settings.inviters.is_empty();
-        let is_untrusted = |(operator, _): &(_, _)| !self.parts.handle.lock().trusts(operator);
-        let (me, now) = (self.keys.identity.public(), self.parts.unix());
-        let is_listed =
-            self.parts.handle.lock().roster().is_some_and(|it| it.member(&me, now).is_some());
-        match (own, theirs, offered.filter(is_untrusted)) {
-            (Some(own), Some(theirs), _) if own != theirs && self.is_first_warning(theirs.0) => {
-                warn!(
-                    event = "other_roster",
-                    peer = %peer.id,
-                    "a peer has another roster: invite it to this one, or this node to that"
-                )
-            }
-            (None, _, Some((operator, version)))
-                if !is_learning && self.is_first_warning(*operator.as_bytes()) =>
-            {
-                warn!(
-                    event = "secret_refused",
-                    %operator,
-                    version,
-                    "ignoring a keyring signed by an untrusted operator: to trust it, pass its id to --secret-operator, or to `operators` in a program"
-                );
-            }
-            (_, Some(theirs), None)
-                if own.is_none_or(|own| own == theirs)
-                    && !is_listed
-                    && !is_learning
-                    && self.is_first_warning(*me.as_bytes()) =>
-            {
-                warn!(
-                    event = "not_on_roster",
-                    "this node is not on the network's roster, and gets no new secret: join with an invitation from `id-cli invite`"
-                );
-            }
-            _ => {}
-        }
+        self.warn_of_mismatch(peer, [own, theirs], offered);
         has_changed
-    }
-
-    fn is_first_warning(&mut self, of: [u8; 32]) -> bool {
-        self.warned_of.len() < MAX_TRUSTED && self.warned_of.insert(of)
     }
 
     /// Makes a change, and responds once it is saved.
@@ -369,6 +336,12 @@ impl RotationTask {
         }?;
         self.commit(None).await;
         Ok(())
+    }
+
+    async fn on_invitation(&mut self, invitation: &RosterInvitation) {
+        let name = self.parts.live.name().await;
+        self.parts.handle.lock().offer_invitation(invitation, &self.keys.identity, name);
+        self.commit(None).await;
     }
 
     async fn configure(&mut self, settings: SecretSettings) {
@@ -423,27 +396,6 @@ impl RotationTask {
             let source = source
                 .map(|addr| Source { addr, sends_proofs: self.syncer.has_updates_of(&addr.id) });
             self.switch.follow(source, is_news).await;
-        }
-    }
-
-    fn warn_of_size(&mut self) {
-        let percent = self.parts.handle.lock().roster().and_then(|it| it.nearly_full());
-        let has_warned = std::mem::replace(&mut self.has_warned_of_size, percent.is_some());
-        if let Some(percent) = percent.filter(|_| !has_warned) {
-            warn!(
-                event = "roster_filling",
-                percent,
-                "the roster is filling up, and a full one admits no machine: use reusable invitations, whose members expire"
-            );
-        }
-    }
-
-    /// Warns of nodes that were excluded here while another operator adopted a roster with them.
-    fn warn_of_dropped_exclusions(&self, before: &Applied) {
-        let Some(roster) = self.parts.handle.lock().roster().cloned() else { return };
-        let excluded = before.keyring.iter().flat_map(|it| &it.excluded);
-        for peer in excluded.filter(|it| roster.member(it, self.parts.unix()).is_some()) {
-            warn!(event = "exclusion_dropped", %peer, "the roster admits an excluded node: revoke it");
         }
     }
 

@@ -10,12 +10,14 @@ use std::{
 
 use id_proto::Network;
 
-use super::{DataDir, DataDirError, files, network::ENROLLING, network_of_peers};
+use super::{
+    DataDir, DataDirError, admission::ADMISSION, files, network::ENROLLING, network_of_peers,
+};
 
 const PREFIX: &str = "previous-";
 /// The files of a network, in the order of their removal. Without the first, no node starts in it.
-const NETWORK_FILES: [&str; 8] =
-    ["network", "hosts", "hubs", "drained", "peers", "known", "keyring", "roster"];
+const NETWORK_FILES: [&str; 9] =
+    ["network", "hosts", "hubs", "drained", "peers", "known", "keyring", "roster", ADMISSION];
 const IDENTITY_FILES: [&str; 3] = ["seq", "operator-key", "identity"];
 /// Origin: more than `known`, the largest of these files, holds for a full table.
 const MAX_COPY_LEN: u64 = 256 << 20;

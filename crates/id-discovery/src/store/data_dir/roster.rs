@@ -1,4 +1,6 @@
 //! The `roster` file: the roster's id and its signed records, with a checksum.
+//!
+//! The shelved records come last. Every release drops them again when it reads the file.
 
 use std::{io, path::Path};
 
@@ -54,7 +56,9 @@ fn read(path: &Path, now: u64) -> io::Result<Option<Roster>> {
 
 pub(crate) fn encode(roster: &Roster) -> Vec<u8> {
     let mut body = [&[VERSION][..], &roster.id().0].concat();
-    for record in roster.records() {
+    let fits = roster.size() + roster.shelved().map(|it| it.bytes().len()).sum::<usize>()
+        <= MAX_ROSTER_LEN;
+    for record in roster.records().chain(roster.shelved().filter(|_| fits)) {
         let len = postcard::to_stdvec(&record.bytes().len()).expect("it encodes into memory");
         body.extend_from_slice(&len);
         body.extend_from_slice(record.bytes());

@@ -4,15 +4,27 @@ use std::{
     fs::File,
     io::{self, BufRead, ErrorKind, IsTerminal, Read},
     path::Path,
+    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
+use id_proto::roster::RosterInvitation;
+use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::{cli::logging::note, settings::Join, text};
+use crate::{
+    Node,
+    cli::logging::note,
+    settings::{Enrolment, Given, Join},
+    text,
+};
 
 const VARIABLE: &str = "ID_NODE_INVITATION";
 /// Maximum length of an invitation file. Origin: a guess; a mail with its headers, in UTF-16.
 const MAX_FILE_LEN: u64 = 256 * 1024;
+
+/// Interval at which a running node reads the file again. Origin: Kubernetes updates a mounted secret
+/// about once a minute.
+const REREAD_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The content of the source that the command names.
 pub(super) enum Invitation {
@@ -30,6 +42,10 @@ pub(super) fn read(join: &Join) -> Result<Invitation> {
             // An invitation in place of the file's name is a mistake, also for a member.
             let is_path = text::invitation_in(&file.to_string_lossy()).is_none();
             match open(file) {
+                // Docker creates a directory in place of a missing file that it should mount.
+                _ if file.read_dir().is_ok_and(|mut it| it.next().is_none()) => {
+                    return Ok(Invitation::Absent(format!("{source} is an empty directory")));
+                }
                 Err(error) if error.kind() == ErrorKind::NotFound && is_path => {
                     return Ok(Invitation::Absent(format!("{source}: {error}")));
                 }
@@ -53,6 +69,33 @@ pub(super) fn read(join: &Join) -> Result<Invitation> {
     })
 }
 
+/// Passes each new invitation in the file of `join` to the node. Never returns.
+pub(crate) async fn follow_file(given: &Given, node: &Node) {
+    let file = match given.enrolment() {
+        Some(Enrolment::Join(join)) if join.invitation.is_none() => join.file.clone(),
+        _ => None,
+    };
+    let Some(file) = file.filter(|it| it != Path::new("-")) else {
+        return std::future::pending().await;
+    };
+    let mut last = None;
+    loop {
+        sleep(REREAD_INTERVAL).await;
+        let file = file.clone();
+        let Ok(Some(invitation)) = spawn_blocking(move || in_file(&file)).await else { continue };
+        if last.replace(invitation.key.public()) != Some(invitation.key.public()) {
+            node.offer_invitation(invitation).await;
+        }
+    }
+}
+
+/// Reads a regular file. Opening a pipe again would block.
+fn in_file(file: &Path) -> Option<RosterInvitation> {
+    let opened = file.is_file().then(|| File::open(file))?.ok()?;
+    let text = text::invitation_in(&decode(Box::new(opened)).ok()?)?;
+    Some(RosterInvitation::parse_with_hosts(&text).ok()?.0)
+}
+
 fn open(file: &Path) -> io::Result<Box<dyn Read>> {
     if file != Path::new("-") {
         return Ok(Box::new(File::open(file)?));
@@ -60,11 +103,12 @@ fn open(file: &Path) -> io::Result<Box<dyn Read>> {
     if !io::stdin().is_terminal() {
         return Ok(Box::new(io::stdin()));
     }
-    note("paste the invitation, and press Enter:");
-    let pasted = read_pasted(io::stdin().lock().take(MAX_FILE_LEN + 1))?;
-    // The shell would run any lines that were pasted after the invitation.
     #[cfg(unix)]
-    let _ = nix::sys::termios::tcflush(io::stdin(), nix::sys::termios::FlushArg::TCIFLUSH);
+    let terminal = super::terminal::UnbufferedInput::begin()?;
+    #[cfg(not(unix))]
+    let terminal = io::stdin();
+    note("paste the invitation, and press Enter:");
+    let pasted = read_pasted(io::BufReader::new(terminal.take(MAX_FILE_LEN + 1)))?;
     Ok(Box::new(io::Cursor::new(pasted)))
 }
 

@@ -93,10 +93,11 @@ impl Join {
         if !Settings::data_dir_of(given).is_some_and(|dir| data_dir::is_locked(&dir)) {
             given.store_elsewhere("bootstrap");
         }
-        let mut target =
-            Target::new(given, &args.start, Some(&invitation), |it| it.id() == invitation.roster)?;
-        let roster = Stored::read(&target.path).ok().and_then(|it| it.roster);
-        if target.settings.uses_hubs() && roster.is_none_or(|it| it.id() != invitation.roster) {
+        let mut target = Target::new(given, &args.start, Some(&invitation), |it| {
+            it.roster_id() == Some(invitation.roster)
+        })?;
+        let roster = Stored::read(&target.path).ok().and_then(|it| it.roster_id());
+        if target.settings.uses_hubs() && roster != Some(invitation.roster) {
             target.inherited = invitation.peers.first().and_then(Relay::of_inviter);
         }
         let bootstrap = target.settings.layers.options.bootstrap.as_deref();
@@ -152,7 +153,13 @@ impl Join {
             self.target.inherited.take_if(|relay| relay::is_of_hub(relay, &dir.load_peers()));
         }
         if transition == Transition::Stay && !may_have_used(&before, &self.invitation) {
-            note("the invitation was not needed, and is not used");
+            let is_ephemeral = before.member().is_none_or(|it| it.expires.is_some());
+            note(match is_ephemeral && (self.target.starts || !is_running) {
+                true => {
+                    "this machine is a member already; it moves to the invitation if that is reusable"
+                }
+                false => "the invitation was not needed, and is not used",
+            });
         }
         self.target.finish("joined", &before, &transition)?;
         Ok(Contacts { peers: self.search.peers, sponsor })
@@ -183,9 +190,12 @@ impl Join {
         let name = self.target.settings.live.name.clone();
         with_endpoint(self.endpoint_options(dir)?, async |endpoint| {
             let invitation = (&self.invitation, &self.hosts[..]);
-            let sponsor = enrolment::join(endpoint, dir, invitation, name, &self.search)
-                .await
-                .map_err(with_advice)?;
+            let search = &self.search;
+            let sponsor = match self.target.starts {
+                true => enrolment::join_before_start(endpoint, dir, invitation, name, search).await,
+                false => enrolment::join(endpoint, dir, invitation, name, search).await,
+            };
+            let sponsor = sponsor.map_err(with_advice)?;
             // The member that was contacted will dial this port first.
             let port = endpoint.bound_sockets().first().map(|addr| addr.port());
             port.filter(|_| port != dir.last_port()).map_or(Ok(()), |it| dir.save_port(it))?;

@@ -6,6 +6,9 @@
 
 use std::{
     io::{IsTerminal, stderr, stdin, stdout},
+    process,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
     time::Duration,
 };
 
@@ -22,6 +25,33 @@ use super::Request;
 const CLOSES_WITHIN: Duration = Duration::from_secs(3);
 /// Interval between checks of the terminal. Origin: a guess.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Whether the node handles the signals.
+static IS_HANDLED: AtomicBool = AtomicBool::new(false);
+
+/// Makes SIGINT and SIGTERM end the process until [`Signals::listen`] is called. That is their default
+/// action, except in process 1 of a container, to which the kernel delivers only handled signals.
+pub(crate) fn exit_on_stop_until_handled() {
+    let exit_on_stop = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+        let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
+        let kind = runtime.block_on(async {
+            let [mut interrupt, mut terminate] = [signal(kinds[0])?, signal(kinds[1])?];
+            std::io::Result::Ok(tokio::select! {
+                _ = interrupt.recv() => kinds[0],
+                _ = terminate.recv() => kinds[1],
+            })
+        })?;
+        if !IS_HANDLED.load(Ordering::SeqCst) {
+            process::exit(128 + kind.as_raw_value());
+        }
+        std::io::Result::Ok(())
+    };
+    if process::id() == 1 {
+        // Without the thread, the container is killed after its grace period.
+        let _ = thread::Builder::new().spawn(exit_on_stop);
+    }
+}
 
 /// The signal handlers.
 #[derive(Debug)]
@@ -43,13 +73,15 @@ impl Signals {
     /// Installs the handlers, replacing the signals' default actions.
     pub(crate) fn listen() -> Result<Self> {
         let listen = |kind| signal(kind).context("can't listen to signals");
-        Ok(Self {
+        let signals = Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
             hang_up: listen(SignalKind::hangup())?,
             has_terminal: is_at_terminal(),
             poll_until: None,
-        })
+        };
+        IS_HANDLED.store(true, Ordering::SeqCst);
+        Ok(signals)
     }
 
     /// Waits for the next signal; stop signals take priority. Cancel safe.

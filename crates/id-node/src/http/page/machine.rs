@@ -47,7 +47,7 @@ impl<'a> Machine<'a> {
             node_id: &peer.node_id,
             name: name(peer.name.as_deref()),
             address: extras.address_of(peer),
-            status: peer.presence(extras),
+            status: peer.shown_status(extras),
             kind: if peer.is_up(extras) { Kind::Up } else { Kind::NotReached },
             seen: peer.seen(extras),
             is_hub: extras.is_hub(peer),

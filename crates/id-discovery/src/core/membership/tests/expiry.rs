@@ -289,6 +289,21 @@ fn wall_clock_jump_expires_no_peers() {
 }
 
 #[test]
+fn lost_permanent_member_is_listed_until_it_is_forgotten() {
+    let (mut world, mut member, mut guest) = (World::settled(), Peer::new(1), Peer::new(2));
+    let network = id_proto::Network::derive("office", "s").unwrap();
+    let roster = crate::core::roster::Roster::found(&network, member.id(), &secret(9), 0).unwrap();
+    let lost = |peer: &mut Peer| (peer.announce(world.now), PeerState::Lost, secs(100 * 3600));
+    let known = vec![lost(&mut member), lost(&mut guest)];
+    world.node.reserve_names(roster.reserved_names(), world.now);
+    world.node.begin_with_known(known, true, world.now);
+    world.run_for(secs(600));
+    assert_eq!([member.id(), guest.id()].map(|it| world.node.is_gone(&it)), [true, false]);
+    world.node.remember_gone(secs(3600), world.now);
+    assert!(!world.node.is_gone(&member.id()), "a shorter retention applies to members too");
+}
+
+#[test]
 fn gone_peer_retention_survives_a_restart() {
     const HOUR: Duration = secs(3600);
     let (mut world, mut peer) = (World::settled(), Peer::new(1));

@@ -25,6 +25,7 @@ use crate::core::{
     failure_detector::{FailureDetector, FailureTimeout},
     make_room,
     membership::{Entry, Membership, Moment, Now, Outbox, Removal, Table},
+    roster::ReservedNames,
 };
 
 /// How often an isolated node checks for further silent peers.
@@ -85,6 +86,8 @@ pub(in crate::core::membership) struct Presence {
     /// Empty unless claims are trusted, since a stranger can announce any name.
     newcomers: Newcomers,
     remember_for: Duration,
+    /// Tells the permanent members of the roster.
+    pub(in crate::core::membership) members: ReservedNames,
     /// Whether unverified peers are remembered. False where strangers could invent them.
     trusts_claims: bool,
     /// Whether a neighbour's table was read since the last isolation.
@@ -336,7 +339,13 @@ impl Presence {
     pub(in crate::core::membership) fn expire(&mut self, now: Duration) -> bool {
         self.reunion.expire(now);
         let is_recent = |it: &GonePeer| it.since.age(now) < self.remember_for;
-        let old = self.gone.values().filter(|it| !is_recent(it));
+        // An alert for a dead member must not end by itself, unless the retention was shortened.
+        let is_kept = |it: &GonePeer| {
+            it.state.is_missing()
+                && self.remember_for >= REMEMBER_GONE
+                && self.members.is_permanent(&it.entry.node_id())
+        };
+        let old = self.gone.values().filter(|it| !is_recent(it) && !is_kept(it));
         // The retention may have been extended.
         let recent =
             self.retired.values().filter(|it| it.state == PeerState::Left && is_recent(it));

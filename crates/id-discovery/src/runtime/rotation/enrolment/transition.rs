@@ -2,12 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use id_proto::{Network, iroh_base::PublicKey, roster::RosterInvitation};
+use id_proto::{
+    Network,
+    iroh_base::PublicKey,
+    roster::{RosterId, RosterInvitation},
+};
 
 use crate::{
-    core::roster::{Member, Roster},
+    core::{
+        keyring::Admission,
+        roster::{Member, Roster},
+    },
     net::Clock,
-    store::data_dir::{self, DataDirError, previous},
+    store::data_dir::{self, DataDirError, admission, previous},
 };
 
 /// What a command asks for.
@@ -51,6 +58,7 @@ pub struct Stored {
     pub roster: Option<Roster>,
     /// The newest known secret of the roster's network.
     pub(super) home: Option<Network>,
+    admission: Option<Admission>,
 }
 
 impl Stored {
@@ -71,6 +79,7 @@ impl Stored {
             me: data_dir::read_key(&path.join("identity"))?.map(|key| key.public()),
             network: network.filter(Network::is_private),
             roster,
+            admission: admission::read(path),
             home: keyring.and_then(|it| Network::of_keyring(&it).ok()),
         })
     }
@@ -82,6 +91,49 @@ impl Stored {
     /// Returns the node's entry in its own copy of the roster.
     pub fn member(&self) -> Option<&Member> {
         self.roster.as_ref()?.member(self.me.as_ref()?, self.now)
+    }
+
+    /// Returns the node's admission to its roster, also if that was damaged.
+    pub(super) fn admission(&self) -> Option<Admission> {
+        let saved = self.admission.clone();
+        match &self.roster {
+            Some(roster) => Some(Admission::to(roster, self.me.as_ref()?, saved)),
+            None => {
+                saved.filter(|it| Some(&*it.topic) == self.network.as_ref().map(Network::topic))
+            }
+        }
+    }
+
+    /// Returns the id of the roster, also if that was damaged.
+    pub fn roster_id(&self) -> Option<RosterId> {
+        self.roster.as_ref().map(Roster::id).or_else(|| Some(self.admission()?.roster))
+    }
+
+    /// Returns the topic of the roster, also if that was damaged.
+    pub fn roster_topic(&self) -> Option<&str> {
+        let lost = || self.network.as_ref().filter(|_| self.has_lost_roster()).map(Network::topic);
+        self.roster.as_ref().map(Roster::topic).or_else(lost)
+    }
+
+    /// Returns whether the network had a roster, whose file was damaged.
+    pub fn has_lost_roster(&self) -> bool {
+        self.network.is_some()
+            && self.roster.is_none()
+            && (self.admission().is_some() || data_dir::has_roster(&self.path))
+    }
+
+    /// Returns whether the node is in the network of its roster. It can then start, and become a member
+    /// again in the background.
+    pub fn is_home(&self) -> bool {
+        let current = self.network.as_ref().map(Network::topic);
+        self.has_lost_roster() || self.roster.as_ref().is_some_and(|it| Some(it.topic()) == current)
+    }
+
+    /// Returns whether the node is a member, or can renew its lapsed lease by itself.
+    pub fn is_entitled(&self) -> bool {
+        let renewal =
+            || self.admission()?.renewal(self.roster.as_ref()?, self.me.as_ref()?, self.now);
+        self.member().is_some() || renewal().is_some()
     }
 
     /// Returns whether other members depend on this node as their only operator.
@@ -102,6 +154,15 @@ impl Stored {
         let current = self.network.as_ref().map(Network::topic);
         let roster = self.roster.as_ref();
         let is_home = roster.is_some_and(|it| Some(it.topic()) == current);
+        // Members send damaged files again. An older copy of them would undo revocations.
+        let is_damaged = self.has_lost_roster() || is_home && self.home.is_none();
+        match request {
+            Init(topic) if is_damaged && current == Some(topic) => return Transition::Stay,
+            Join(new) if is_damaged && self.roster_id() == Some(new.roster) => {
+                return Transition::Enter;
+            }
+            _ => {}
+        }
         if matches!(request, Init(_) | Join(_))
             && !(is_home && self.satisfies(request))
             && let Some(path) = self.resumable(request)
@@ -130,7 +191,7 @@ impl Stored {
         self.roster.as_ref().is_some_and(|roster| match request {
             Request::Init(topic) => roster.topic() == topic,
             Request::Join(invitation) => {
-                roster.id() == invitation.roster && self.home.is_some() && self.member().is_some()
+                roster.id() == invitation.roster && self.home.is_some() && self.is_entitled()
             }
             Request::Start(_) | Request::Leave => false,
         })

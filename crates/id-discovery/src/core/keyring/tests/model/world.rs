@@ -142,7 +142,8 @@ impl World {
             return;
         };
         let keys = [0, 1, at].map(|at| self.machines[at].keys.operator.as_ref().unwrap().public());
-        let persisted = PersistedSecrets { keyring, history, used: None, roster, is_behind };
+        let persisted =
+            PersistedSecrets { keyring, history, roster, is_behind, ..Default::default() };
         let configured = ActiveNetworks { used: configured, accepted: Vec::new() };
         let mut secrets = Secrets::new(self.id(at), configured, BTreeSet::new(), persisted);
         secrets.trust(keys.into(), Some(keys[2]));

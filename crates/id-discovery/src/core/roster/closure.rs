@@ -1,0 +1,130 @@
+//! Decides what a revocation removes, and which invitations it closes.
+//!
+//! A revoked machine may hold the invitations that it has made, and expired ones, for which it could
+//! backdate a join. Closing an invitation lists the users that stay, and so expels every other. Only
+//! a current copy of the roster may do that. A stale one marks the invitation as closing instead.
+
+use std::collections::BTreeSet;
+
+use id_proto::{
+    iroh_base::{PublicKey, SecretKey},
+    roster::{RecordAction, RosterChange, SignedRecord},
+};
+
+use super::{Invite, InviteState, Roster, RosterRefusal, changes::in_chunks, state::CLOSING};
+
+/// Whether a copy of the roster has all joins that the network has accepted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Currency {
+    #[default]
+    MayBeStale,
+    Current,
+}
+
+impl Roster {
+    /// Returns the invitations that a revocation of `keys` closes, although it does not name them.
+    pub fn closed_with(
+        &self,
+        keys: &[PublicKey],
+        now: u64,
+    ) -> impl Iterator<Item = (&PublicKey, &Invite)> {
+        self.invitations().iter().filter(move |(key, it)| match it.state(now) {
+            _ if keys.contains(key) => false,
+            InviteState::Open => keys.contains(&it.by),
+            InviteState::Expired => true,
+            InviteState::Used | InviteState::Revoked => it.is_closing(),
+        })
+    }
+
+    /// Returns the nodes that are revoked with the invitations `keys`. A user that has moved on to
+    /// another reusable invitation stays.
+    pub fn removed_with(&self, keys: &[PublicKey]) -> BTreeSet<PublicKey> {
+        let removed = |invite: &Invite, user: &PublicKey| {
+            !self.reusable().any(|(key, other)| {
+                !keys.contains(key)
+                    && other.created > invite.created
+                    && other.users.contains(user)
+                    && other.refusal(user).is_none()
+            })
+        };
+        let named = keys.iter().filter_map(|key| self.invitations().get(key));
+        named
+            .flat_map(|it| it.users.iter().filter(move |user| removed(it, user)))
+            .copied()
+            .collect()
+    }
+
+    pub(super) fn revocations(
+        &self,
+        currency: Currency,
+        keys: &[PublicKey],
+        with_members: bool,
+        me: PublicKey,
+        now: u64,
+    ) -> Result<Vec<RecordAction>, RosterRefusal> {
+        if keys.contains(&me) {
+            return Err(RosterRefusal::SelfRemoval);
+        }
+        // The only user of a single-use invitation is what the operator means by it.
+        let keeps_users = |key: &&PublicKey| {
+            !with_members && self.invitations().get(*key).is_some_and(|it| it.lease_secs.is_some())
+        };
+        let exposed = self.closed_with(keys, now).map(|(key, _)| key);
+        let mut closed: BTreeSet<_> =
+            exposed.chain(keys.iter().filter(keeps_users)).copied().collect();
+        let mut revoked: BTreeSet<_> = keys.iter().filter(|it| !keeps_users(it)).copied().collect();
+        if with_members {
+            revoked.extend(self.removed_with(keys).into_iter().filter(|it| *it != me));
+        }
+        match currency {
+            Currency::Current => revoked.append(&mut closed),
+            // The network may still have members of an invitation that this copy has dropped.
+            Currency::MayBeStale => {
+                closed.extend(self.shelved().filter_map(|it| match it.action {
+                    RecordAction::Invite { key, lease_secs: Some(_), .. } => Some(key),
+                    _ => None,
+                }))
+            }
+        }
+        let revoke = |key: &PublicKey| {
+            let users = self.invitations().get(key).into_iter().flat_map(|it| &it.users);
+            let users = users.map(|node| *node.as_bytes());
+            let kept = users.chain(self.valid_records_of(*key).map(SignedRecord::hash)).collect();
+            in_chunks(kept, |kept| RecordAction::Revoke { key: *key, kept })
+        };
+        let mut actions: Vec<_> = revoked.difference(self.revoked()).flat_map(revoke).collect();
+        closed.retain(|key| {
+            !self.revoked().contains(key)
+                && !self.invitations().get(key).is_some_and(Invite::is_closing)
+        });
+        if !closed.is_empty() {
+            let keys = closed.iter().map(|key| *key.as_bytes()).collect();
+            actions.extend(in_chunks(keys, |kept| RecordAction::Revoke { key: *CLOSING, kept }));
+        }
+        Ok(actions)
+    }
+
+    /// Returns the records of `operator` that count. An invitation that this copy has dropped is one
+    /// of them, since its members may still be running.
+    pub(super) fn valid_records_of(
+        &self,
+        operator: PublicKey,
+    ) -> impl Iterator<Item = &SignedRecord> {
+        let authority = &self.0.state.authority;
+        let records = authority.is_ranked(&operator).then(|| self.records().chain(self.shelved()));
+        let records = records.into_iter().flatten();
+        records.filter(move |it| it.author == operator && authority.counts(it))
+    }
+
+    /// Returns whether an operator has yet to close an invitation.
+    pub(crate) fn has_closing(&self) -> bool {
+        self.revoked().contains(&*CLOSING) && self.invitations().values().any(Invite::is_closing)
+    }
+
+    /// Closes the invitations that are marked as closing, if `key` is an operator's identity. This
+    /// copy must be current. Returns whether it has changed.
+    pub(crate) fn finish_closing(&mut self, key: &SecretKey, now: u64) -> bool {
+        let change = RosterChange::Revoke { keys: Vec::new(), with_members: false };
+        self.has_closing() && self.apply(&change, key, now).is_ok()
+    }
+}

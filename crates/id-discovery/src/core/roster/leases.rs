@@ -1,0 +1,157 @@
+//! The leases of ephemeral members, and the invitations on which they depend.
+
+use std::{cmp::Reverse, collections::BTreeMap, fmt};
+
+use id_proto::{
+    iroh_base::{PublicKey, SecretKey},
+    roster::{RecordAction, SignedRecord},
+};
+
+use super::{Invite, InviteState, Roster};
+
+/// The expiry of an invitation in use is announced for the last quarter of its validity, and for at
+/// most this many seconds. Origin: a holiday of two weeks.
+const MAX_NOTICE: u64 = 14 * 24 * 3600;
+
+/// A reusable invitation that members depend on, and that expires soon or has expired.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Expiring {
+    /// The invitation's key.
+    pub key: PublicKey,
+    /// Its name, or else the start of its key.
+    pub label: String,
+    /// The seconds until it expires, or `None` if it has expired.
+    pub secs_left: Option<u64>,
+    /// The members that have no later invitation.
+    pub members: Vec<PublicKey>,
+}
+
+impl Expiring {
+    /// What an operator should do.
+    pub const ADVICE: &str = "make another with `id-cli invite --reusable`, and pass it to `id-node join` on these members";
+}
+
+/// Formats a sentence, which has the invitation's name: sanitize it before printing.
+impl fmt::Display for Expiring {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the invitation {} ", self.label)?;
+        match self.secs_left {
+            None => f.write_str("has expired")?,
+            Some(secs @ ..7_200) => write!(f, "expires in {} min", secs / 60)?,
+            Some(secs @ ..172_800) => write!(f, "expires in {} hours", secs / 3_600)?,
+            Some(secs) => write!(f, "expires in {} days", secs / 86_400)?,
+        }
+        write!(f, ", and its members ({}) need it to return after their lease", self.members.len())
+    }
+}
+
+/// Returns the key of the invitation that a join uses.
+pub(crate) fn invitation_in(action: &RecordAction) -> Option<PublicKey> {
+    match action {
+        RecordAction::Join { voucher, .. } => Some(voucher.invitation()),
+        _ => None,
+    }
+}
+
+impl Roster {
+    pub(super) fn reusable(&self) -> impl Iterator<Item = (&PublicKey, &Invite)> {
+        self.0.state.reusable.iter().map(|key| (key, &self.invitations()[key]))
+    }
+
+    /// Returns the joins of `node` by reusable invitations, the newest first, and then its dropped ones.
+    pub(crate) fn leases_of(&self, node: &PublicKey) -> Vec<&SignedRecord> {
+        let used: Vec<_> = self.reusable().filter(|(_, it)| it.users.contains(node)).collect();
+        let is_held = |record: &&SignedRecord| {
+            record.author == *node
+                && used.iter().any(|(key, _)| invitation_in(&record.action) == Some(**key))
+        };
+        let records = (!used.is_empty()).then(|| self.records()).into_iter().flatten();
+        let mut held: Vec<_> = records.filter(is_held).collect();
+        let mut dropped: Vec<_> = self.shelved().filter(|it| it.author == *node).collect();
+        dropped.retain(|it| invitation_in(&it.action).is_some());
+        held.sort_by_key(|it| Reverse(it.time));
+        dropped.sort_by_key(|it| Reverse(it.time));
+        [held, dropped].concat()
+    }
+
+    /// Returns when `node` should sign `join`: after half of its lease. A lease begins, or begins again
+    /// after it has lapsed, only while the invitation is open.
+    pub(crate) fn renewal_due(
+        &self,
+        node: &PublicKey,
+        join: &RecordAction,
+        now: u64,
+    ) -> Option<u64> {
+        let key = invitation_in(join)?;
+        let is_permanent = self.member(node, now).is_some_and(|it| it.expires.is_none());
+        if is_permanent || self.revoked().contains(node) {
+            return None;
+        }
+        // The lease was running until the clock went back, which may have cost the invitation its users.
+        let was_running = self.0.shelf.has_early(key, *node, now);
+        let Some(invite) = self.invitations().get(&key) else {
+            return (was_running && self.0.shelf.has_invitation(key)).then_some(0);
+        };
+        let lease = u64::from(invite.lease_secs.filter(|_| invite.refusal(node).is_none())?);
+        let is_its = |it: &&SignedRecord| {
+            invitation_in(&it.action) == Some(key) && self.contains(&it.hash())
+        };
+        let renewed_at = self.leases_of(node).into_iter().find(is_its).map(|it| it.time);
+        let is_running = was_running || renewed_at.is_some_and(|at| now < at.saturating_add(lease));
+        let may_begin = || invite.state(now) == InviteState::Open && !self.is_full();
+        (is_running || may_begin()).then(|| renewed_at.map_or(0, |at| at.saturating_add(lease / 2)))
+    }
+
+    /// Signs `join` with the time `now`, and adds it. Returns whether the roster has changed.
+    pub(crate) fn renew(&mut self, key: &SecretKey, join: &RecordAction, now: u64) -> bool {
+        let record = SignedRecord::sign(self.id(), join.clone(), now, key).ok();
+        let Some((record, invitation)) = record.zip(invitation_in(join)) else { return false };
+        let mut shelf = self.0.shelf.clone();
+        shelf.take((invitation, Some(key.public())));
+        let records = shelf.take((invitation, None)).into_iter().chain([record]);
+        self.rebuild(records.map(|it| (it.hash(), it)).collect(), shelf, now)
+    }
+
+    /// Returns the invitations in use that expire soon, or have expired.
+    pub fn expiring(&self, now: u64) -> impl Iterator<Item = Expiring> {
+        let is_due = move |(_, it): &(&PublicKey, &Invite)| {
+            let notice = MAX_NOTICE.min(it.expires.saturating_sub(it.created) / 4);
+            now >= it.expires - notice && (now > it.expires || it.state(now) == InviteState::Open)
+        };
+        self.reusable().filter(is_due).filter_map(move |(key, invite)| {
+            let later: Vec<_> =
+                self.reusable().filter(|(_, it)| it.expires > invite.expires).collect();
+            let depends = |user: &&PublicKey| {
+                self.member(user, now).is_some_and(|it| it.invitation == Some(*key))
+                    && !later.iter().any(|(_, it)| it.users.contains(*user))
+            };
+            let members: Vec<_> = invite.users.iter().filter(depends).copied().collect();
+            let label = invite.name.clone().unwrap_or_else(|| key.fmt_short().to_string());
+            let secs_left = invite.expires.checked_sub(now);
+            (!members.is_empty()).then_some(Expiring { key: *key, label, secs_left, members })
+        })
+    }
+
+    /// Returns those of [`Self::expiring`] that concern `node`: all for an operator, or else its own.
+    pub(crate) fn expiring_for(&self, node: PublicKey, now: u64) -> impl Iterator<Item = Expiring> {
+        let is_operator = self.operators().contains(&node);
+        let has_lease = self.member(&node, now).is_some_and(|it| it.expires.is_some());
+        let all = (is_operator || has_lease).then(|| self.expiring(now)).into_iter().flatten();
+        all.filter(move |it| is_operator || it.members.contains(&node))
+    }
+
+    /// Returns the nodes that are no members because their lease has ended, as far as this copy
+    /// remembers them. Each comes with a Unix time up to an hour after that end.
+    pub fn lapsed(&self, now: u64) -> BTreeMap<PublicKey, u64> {
+        let held = self.members(0).filter_map(|(node, it)| Some((*node, it.expires?)));
+        let mut lapsed = BTreeMap::new();
+        for (node, end) in held.chain(self.0.shelf.lapsed(now)) {
+            if self.member(&node, now).is_none() && !self.former().contains_key(&node) {
+                let last: &mut u64 = lapsed.entry(node).or_default();
+                *last = end.max(*last);
+            }
+        }
+        lapsed
+    }
+}

@@ -1,0 +1,75 @@
+//! Decides whether a node's copy of the roster is current, so that it may decide which members stay.
+//!
+//! A copy is current once it has equalled a member's, while the node reaches most members. It stays
+//! current until the node is isolated, is suspended, or has its clock set.
+
+use std::time::Duration;
+
+use crate::core::{Now, roster::Currency};
+
+/// The longest interval between calls of [`Freshness::observe`]. Origin: a third of the minute within
+/// which a node recovers from a wrong clock.
+pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_secs(20);
+/// The least step of the clock that is noticed. Origin: NTP slews smaller errors.
+const MIN_STEP: Duration = Duration::from_secs(30);
+/// A longer interval between two calls means that the process was stopped. Origin: a guess.
+const MAX_INTERVAL: Duration = Duration::from_secs(120);
+/// How long a node waits for most members. Those that it misses may be laptops that are simply off. It
+/// waits on while a more senior operator is missing, so that only one side of a partition gives up.
+/// Origin: a guess; twenty times what a node needs to find the members that run.
+const MAJORITY_TIME: Duration = Duration::from_secs(600);
+
+/// The other members that a node reaches, and the permanent ones that it misses.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Attendance {
+    pub(crate) n_present: usize,
+    pub(crate) n_missing: usize,
+    /// Whether one of the missing is an operator that is senior to this node.
+    pub(crate) misses_senior: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Freshness {
+    observed_at: Option<Now>,
+    /// When a member first had the same roster and keyrings.
+    agreed_at: Option<Duration>,
+    currency: Currency,
+}
+
+impl Freshness {
+    /// Returns whether the clock has jumped, or the process was stopped, since the last call.
+    pub(crate) fn observe(&mut self, is_isolated: bool, now: Now) -> bool {
+        let has_jumped = self.observed_at.replace(now).is_some_and(|last| {
+            let elapsed = now.mono.saturating_sub(last.mono);
+            elapsed > MAX_INTERVAL || now.unix.abs_diff(last.unix + elapsed) >= MIN_STEP
+        });
+        if has_jumped || is_isolated {
+            (self.agreed_at, self.currency) = (None, Currency::MayBeStale);
+        }
+        has_jumped
+    }
+
+    /// Records that a member has this node's roster and keyrings.
+    pub(crate) fn on_agreement(&mut self, now: Duration) {
+        self.agreed_at.get_or_insert(now);
+    }
+
+    pub(crate) fn has_agreed(&self) -> bool {
+        self.agreed_at.is_some()
+    }
+
+    pub(crate) fn currency(
+        &mut self,
+        attendance: impl FnOnce() -> Attendance,
+        now: Duration,
+    ) -> Currency {
+        if let Some(agreed_at) = self.agreed_at.filter(|_| self.currency != Currency::Current) {
+            let Attendance { n_present, n_missing, misses_senior } = attendance();
+            let has_waited = n_present > 0 && !misses_senior && now >= agreed_at + MAJORITY_TIME;
+            if n_present > n_missing || has_waited {
+                self.currency = Currency::Current;
+            }
+        }
+        self.currency
+    }
+}
