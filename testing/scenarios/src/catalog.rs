@@ -3,6 +3,7 @@
 //! Nodes are started as an operator would: with no flag but those that the scenario is about. Where a
 //! scenario is about one way to find each other, the others are shut in the network, not by a flag.
 
+mod age;
 mod alerts;
 mod cluster;
 mod crawls;
@@ -234,6 +235,14 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "roster-obstacles",             4,  NONE,          &standing::obstacles,               "join with a wrong clock and a stale address, and a start on a full disk"),
     s(Ci,      "roster-moving-hub",            3,  within(60),    &standing::moving_hub,              "members follow a hub's name to its new address"),
     s(Ci,      "roster-lapsed-lease",          3,  NONE,          &standing::lapsed_lease,            "a member is cut off beyond its lease, while the secret changes"),
+    s(Ci,      "age-stale-operator",           5,  NONE,          &age::stale_operator,               "an operator was off for a day, and revokes offline: the workers of an expired invitation stay"),
+    s(Ci,      "age-workers",                  3,  NONE,          &age::workers,                      "workers return after their lease without an operator, are warned of an expiry, and move to a new invitation"),
+    s(Ci,      "age-expelled",                 3,  NONE,          &age::expelled,                     "a worker that the members refuse says so, and returns by a new invitation in its file"),
+    s(Ci,      "age-power-cut",                3,  NONE,          &age::power_cut,                    "the roster and the keyring are zeroed: `init` and `join` keep the network, its secret and the settings"),
+    s(Ci,      "age-wrong-clock",              4,  within(60),    &age::wrong_clock,                  "two clocks jump by days and years: all rosters are whole after the correction"),
+    s(Ci,      "age-renumbered",               3,  within(60),    &age::renumbered,                   "a member misses a revocation and a renumbering of the LAN: it has the new secret"),
+    s(Ci,      "age-guest",                    3,  NONE,          &age::guest,                        "an expired guest is marked and refused by allow=@*, and a dead member is reported after 100 days"),
+    s(Ci,      "age-container",                2,  NONE,          &age::container,                    "`join` as process 1, with a long paste, a long name, and a directory in place of its file"),
     s(Ci,      "roster-names",                 4,  NONE,          &roster::names,                     "a holder of the secret takes the name of a forgotten member: commands that accept it"),
     s(Ci,      "roster-adoption",              5,  NONE,          &roster::adoption,                  "a network with a shared secret adopts a roster while a member is off: members that are lost"),
     s(Ci,      "exclude-namesake",             3,  NONE,          &revocation::namesake,              "a stolen machine and its replacement share a name: wrong revocations"),

@@ -3,7 +3,7 @@
 
 use std::{
     fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
 
@@ -31,11 +31,17 @@ impl Network {
         library().map(drop)
     }
 
+    /// Like [`Self::shift_clock`], but a later call also shifts the programs that run by then, within a second.
+    pub(crate) fn set_clock(&self, host: usize, offset: &str) -> Result<()> {
+        library()?;
+        self.replace(&self.offset_file(host), offset)
+    }
+
     /// Puts the clocks of all programs that start from now on under the control of [`Network::set_clocks`].
     pub(crate) fn control_clocks(&mut self) -> Result<()> {
         library()?;
         self.clocks_ahead = Some(Duration::ZERO);
-        self.write_clock_file("+0 x1")
+        self.replace(&self.clock_file(), "+0 x1")
     }
 
     /// Sets controlled clocks to `ahead` of the real time, and runs them and their timers at `speed` times the normal
@@ -46,14 +52,14 @@ impl Network {
     pub(crate) fn set_clocks(&mut self, ahead: Duration, speed: u32) -> Result<()> {
         self.clocks_ahead = Some(ahead);
         let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)? + ahead;
-        self.write_clock_file(&format!("@{:.3} x{speed}", time.as_secs_f64()))
+        self.replace(&self.clock_file(), &format!("@{:.3} x{speed}", time.as_secs_f64()))
     }
 
-    /// Replaces the file atomically: programs read it at any moment.
-    fn write_clock_file(&self, text: &str) -> Result<()> {
+    /// Replaces a file atomically: programs read it at any moment.
+    fn replace(&self, file: &Path, text: &str) -> Result<()> {
         let new = self.dir.join("clock.new");
         fs::write(&new, text)?;
-        Ok(fs::rename(new, self.clock_file())?)
+        Ok(fs::rename(new, file)?)
     }
 
     /// The variables by which a program on `host` gets its clock.
@@ -62,18 +68,26 @@ impl Network {
             return Vec::new();
         };
         let mut variables = match (self.clocks.get(&host), self.clocks_ahead) {
-            (Some(offset), _) => shifted(offset),
+            (Some(offset), _) => shifted(&format!("FAKETIME={offset}")),
+            _ if self.offset_file(host).exists() => {
+                let file = format!("FAKETIME_TIMESTAMP_FILE={}", self.offset_file(host).display());
+                [shifted(&file), vec!["FAKETIME_CACHE_DURATION=1".to_owned()]].concat()
+            }
             (None, Some(Duration::ZERO)) => vec![
                 format!("FAKETIME_TIMESTAMP_FILE={}", self.clock_file().display()),
                 "FAKETIME_FMT=%s".to_owned(),
                 "FAKETIME_NO_CACHE=1".to_owned(),
             ],
             // A program that starts later would take the time in the file as the current one.
-            (None, Some(ahead)) => shifted(&format!("+{:.3}", ahead.as_secs_f64())),
+            (None, Some(ahead)) => shifted(&format!("FAKETIME=+{:.3}", ahead.as_secs_f64())),
             (None, None) => return Vec::new(),
         };
         variables.push(format!("LD_PRELOAD={}", library.display()));
         variables
+    }
+
+    fn offset_file(&self, host: usize) -> PathBuf {
+        self.dir.join(format!("clock-{host}"))
     }
 
     fn clock_file(&self) -> PathBuf {
@@ -81,9 +95,7 @@ impl Network {
     }
 }
 
-/// Shifts the wall clock only. Durations stay what they are.
-fn shifted(offset: &str) -> Vec<String> {
-    ["FAKETIME_DONT_FAKE_MONOTONIC=1", "DONT_FAKE_MONOTONIC=1", &format!("FAKETIME={offset}")]
-        .map(str::to_owned)
-        .to_vec()
+/// Shifts the wall clock only, as the variable `source` says. Durations stay what they are.
+fn shifted(source: &str) -> Vec<String> {
+    ["FAKETIME_DONT_FAKE_MONOTONIC=1", "DONT_FAKE_MONOTONIC=1", source].map(str::to_owned).to_vec()
 }

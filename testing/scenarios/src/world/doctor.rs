@@ -69,6 +69,11 @@ impl World {
         self.network.shift_clock(host, offset)
     }
 
+    /// Shifts the wall clock of `host`, also for the programs that have started there since the first call.
+    pub(crate) fn set_clock(&self, host: usize, offset: &str) -> Result<()> {
+        self.network.set_clock(host, offset)
+    }
+
     /// Starts a peer of a newer protocol on `host`, and returns how to name it.
     pub(crate) fn start_newer_peer(&mut self, host: usize) -> Result<String> {
         let bind = format!("{}:4433", addr(host));
