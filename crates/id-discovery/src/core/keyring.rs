@@ -165,7 +165,7 @@ impl Secrets {
             lacks_roster: false,
             roster,
             currency: Currency::default(),
-            admission,
+            admission: admission.map(|it| it.of(&me)),
             renew_at: None,
             refused_by: None,
             keyring,

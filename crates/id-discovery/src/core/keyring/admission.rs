@@ -28,7 +28,7 @@ impl Admission {
     /// Returns the admission of `me` to `roster`, which continues `earlier` if that is for it too.
     pub(crate) fn to(roster: &Roster, me: &PublicKey, earlier: Option<Self>) -> Self {
         let (id, topic) = (roster.id(), roster.topic().to_owned());
-        let earlier = earlier.filter(|it| it.roster == id);
+        let earlier = earlier.filter(|it| it.roster == id).map(|it| it.of(me));
         let mut admission =
             earlier.unwrap_or(Self { roster: id, topic, lease: None, offered: None });
         // A renewal changes only the time, and must not cause a write.
@@ -40,6 +40,13 @@ impl Admission {
             admission.lease = Some((*lease).clone());
         }
         admission
+    }
+
+    /// Drops the joins of another node, as in a copied directory that has got a new identity.
+    pub(super) fn of(self, me: &PublicKey) -> Self {
+        let [lease, offered] =
+            [self.lease, self.offered].map(|it| it.filter(|it| it.author == *me));
+        Self { lease, offered, ..self }
     }
 
     /// Records the latest invitation. `name` is the one to ask for, unless the node has asked before.

@@ -5,7 +5,7 @@ use id_proto::{
     Exclusion, Keyring, SecretChange,
     iroh_base::SecretKey,
     limits::MAX_SECRETS,
-    roster::{RosterChange, SyncResponse},
+    roster::{RosterChange, RosterInvitation, SyncResponse},
 };
 
 use super::*;
@@ -90,6 +90,26 @@ fn restarted(node: &Secrets, configured: ActiveNetworks) -> Secrets {
     let (used, roster) = (Some(node.wanted().used), node.roster.clone());
     let persisted = PersistedSecrets { keyring, history, used, roster, ..Default::default() };
     Secrets::new(node.me, configured, node.trusted.clone(), persisted)
+}
+
+#[test]
+fn copied_directory_with_a_new_identity_has_no_claim() {
+    let (mut founder, now) = (founder(), UNIX.as_secs());
+    let invite =
+        RosterChange::Invite { key: id(50), name: None, valid_secs: 60, lease_secs: Some(60) };
+    founder.change_roster(&invite, &keys(1, 100), String::new(), UNIX).unwrap();
+    let roster = founder.roster.clone().unwrap();
+    let mut admission = Admission::to(&roster, &id(7), None);
+    let invitation = RosterInvitation { roster: roster.id(), key: key(50), peers: Vec::new() };
+    admission.offer(&invitation, &key(7), None);
+    for (me, has_claim) in [(7, true), (8, false)] {
+        for roster in [Some(roster.clone()), None] {
+            let admission = Some(admission.clone());
+            let persisted = PersistedSecrets { roster, admission, ..Default::default() };
+            let node = Secrets::new(id(me), wanted("old", &[]), BTreeSet::new(), persisted);
+            assert_eq!(node.needs_sponsor(now), has_claim);
+        }
+    }
 }
 
 /// Rotates the secret: add, use, remove.

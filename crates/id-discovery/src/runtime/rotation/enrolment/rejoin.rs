@@ -14,8 +14,8 @@ use crate::store::data_dir::DataDir;
 /// to 4 s.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Like [`join`](super::join), for a node that starts next. A former member starts even if no sponsor responds, and
-/// presents the invitation in the background.
+/// Like [`join`](super::join), for a node that starts next. A former member starts even if no sponsor
+/// responds, and presents the invitation in the background.
 ///
 /// # Errors
 ///
