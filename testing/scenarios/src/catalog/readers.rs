@@ -204,6 +204,8 @@ struct Reader<'a> {
     names: &'a [String],
     n_complete: usize,
     n_refused: usize,
+    /// What the last read has printed on stderr.
+    messages: String,
     /// A description of each short answer.
     short: Vec<String>,
 }
@@ -222,30 +224,42 @@ impl<'a> Reader<'a> {
             names.iter().map(|it| format!("{it}.node.office.internal ")).collect::<String>(),
         );
         let label = format!("{surface} on host {host}");
-        Self { label, script, names, n_complete: 0, n_refused: 0, short: Vec::new() }
+        Self {
+            label,
+            script,
+            names,
+            n_complete: 0,
+            n_refused: 0,
+            messages: String::new(),
+            short: Vec::new(),
+        }
     }
 
-    /// Returns the number of missing databases, if the answer claims success.
-    fn read(&mut self) -> Result<Option<usize>> {
+    /// Returns the answer, if it claims success.
+    fn read(&mut self) -> Result<Option<String>> {
         let output = self.script.output()?;
-        Ok(output
-            .status
-            .success()
-            .then(|| n_missing(&String::from_utf8_lossy(&output.stdout), self.names)))
+        let [answer, messages] =
+            [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+        self.messages = messages.into_owned();
+        Ok(output.status.success().then(|| answer.into_owned()))
     }
 
     fn record(&mut self) -> Result<()> {
         let began = step();
-        match self.read()? {
+        match self.read()?.map(|it| n_missing(&it, self.names)) {
             None => self.n_refused += 1,
             Some(0) => self.n_complete += 1,
-            Some(n) => self.short.push(format!("{n} missing, read from {began} to {}", step())),
+            Some(n) => {
+                let (ended, said) = (step(), self.messages.trim());
+                self.short.push(format!("{n} missing, read from {began} to {ended}: {said}"));
+            }
         }
         Ok(())
     }
 
     fn await_complete(&mut self) -> Result<()> {
-        until(&format!("{} lists all", self.label), || Ok(self.read()? == Some(0)))
+        let what = format!("{} lists all", self.label);
+        until(&what, || Ok(self.read()?.is_some_and(|it| n_missing(&it, self.names) == 0)))
     }
 }
 

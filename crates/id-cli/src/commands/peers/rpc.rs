@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 use anyhow::Result;
 use futures::future::OptionFuture;
 use id_client::{
-    AskError, Crawl, CrawlEvent, CrawlReport, CrawledPeer, Crawler, Endpoints, Limits, PathKind,
-    PeerStatus, Route, StartNode, StopReason, Verdict,
+    AskError, Crawl, CrawlEvent, CrawlReport, CrawledPeer, Crawler, Depth, Endpoints, FailKind,
+    Limits, PathKind, PeerStatus, Route, StartNode, StopReason, Verdict,
     id_proto::{PeerRoute, SignedAnnouncement, iroh_base::EndpointAddr},
 };
 use id_node::endpoint::{EndpointOptions, Hubs};
@@ -83,9 +83,24 @@ impl Search<'_> {
         }
         let time_left = limits.timeout.saturating_sub(started.elapsed());
         let client = self.client.clone().with_timeout(time_left.min(limits.connect_timeout));
-        let verdict = Verdict::of_crawl(&report, &client, seeds, first).await;
-        let absence = timeout(GONE_TIMEOUT, asked.join_next()).await;
-        let absence = absence.ok().flatten().and_then(|asked| asked.ok()?.ok());
+        let mut verdict = Verdict::of_crawl(&report, &client, seeds, first).await;
+        // If no peer is dialled, only the node's states tell which peers are up.
+        let needs_states = settings.is_local
+            && limits.max_depth == Depth::Hops(0)
+            && verdict.is_complete()
+            && report.stopped_by.is_none();
+        let time = if needs_states { time_left.min(limits.connect_timeout) } else { GONE_TIMEOUT };
+        let absence = match timeout(time.max(GONE_TIMEOUT), asked.join_next()).await {
+            Ok(Some(Ok(result))) => result,
+            _ => Err(AskError::new(FailKind::Timeout, "no states of the peers in time")),
+        };
+        // An earlier release has no states, and a rate limit says nothing against the list.
+        if let Some(error) = absence.as_ref().err().filter(|_| needs_states)
+            && !matches!(error.kind, FailKind::Unsupported | FailKind::Busy)
+        {
+            verdict = Verdict::Truncated(error.clone());
+        }
+        let absence = absence.ok();
         // Peers that miss the close time out by themselves.
         let _ = timeout(CLOSE_TIMEOUT, endpoints.close()).await;
         let mut document = Document::of_crawl(header, &report);
