@@ -110,7 +110,7 @@ impl Roster {
         let mut state = State::of(&origin, &records);
         let mut shelve = |record: &SignedRecord, valid| {
             if was_held(&record.hash()) {
-                shelf.insert(record.clone(), valid);
+                shelf.insert(record.clone(), valid, now);
             }
         };
         while retention::prune(&mut records, &origin, &state, now, &mut shelve) {

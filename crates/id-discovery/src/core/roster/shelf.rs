@@ -30,13 +30,14 @@ struct Shelved {
 }
 
 impl Shelf {
-    pub(super) fn insert(&mut self, record: SignedRecord, valid: Range<u64>) {
+    pub(super) fn insert(&mut self, record: SignedRecord, valid: Range<u64>, now: u64) {
         let slot = match &record.action {
             RecordAction::Join { voucher, .. } => (voucher.invitation(), Some(record.author)),
             RecordAction::Invite { key, .. } => (*key, None),
             _ => return,
         };
-        if self.0.get(&slot).is_some_and(|it| it.record.time > record.time) {
+        // When the clock goes back, a later record in the slot is left over from an earlier error.
+        if now >= valid.start && self.0.get(&slot).is_some_and(|it| it.record.time > record.time) {
             return;
         }
         let all = Arc::make_mut(&mut self.0);

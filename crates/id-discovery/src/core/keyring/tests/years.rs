@@ -310,7 +310,7 @@ impl<'a> History<'a> {
     }
 }
 
-fn run(seeds: Range<u64>) {
+fn run(seeds: impl Iterator<Item = u64>) {
     let mut coverage = Coverage::default();
     for seed in seeds {
         let mut history = History::new(seed, &mut coverage);
@@ -326,7 +326,8 @@ fn run(seeds: Range<u64>) {
 
 #[test]
 fn members_stay_for_a_year() {
-    run(0..20);
+    // In the last, all clocks are wrong on two days in a row.
+    run((0..20).chain([630]));
 }
 
 #[test]
