@@ -132,7 +132,7 @@ impl Roster {
         !new.is_empty() && self.rebuild(new, self.0.shelf.clone(), now)
     }
 
-    /// Drops the records that have expired, and restores those that a wrong clock had dropped.
+    /// Drops expired records, and restores the records that a wrong clock had dropped.
     /// Returns whether there were any.
     pub(crate) fn expire(&mut self, now: u64) -> bool {
         !self.0.stable.contains(&now) && self.rebuild(Records::new(), self.0.shelf.clone(), now)

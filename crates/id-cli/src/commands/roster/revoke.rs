@@ -141,7 +141,7 @@ fn report_side_effects(roster: &Roster, keys: &BTreeSet<PublicKey>, secrets: &Se
     }
 }
 
-/// Nothing tells the records that this machine has missed from those that a thief has backdated.
+/// A record that this machine has missed looks the same as a record that a thief has backdated.
 fn report_unseen_records(operator: &PublicKey, secrets: &Secrets) {
     stderr::note(&format!(
         "the invitations and admissions by {} that this machine has not received become void",

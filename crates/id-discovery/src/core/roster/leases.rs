@@ -133,7 +133,7 @@ impl Roster {
         })
     }
 
-    /// Returns those of [`Self::expiring`] that concern `node`: all for an operator, or else its own.
+    /// Returns all [expiring](Self::expiring) invitations for an operator, or else the one `node` uses.
     pub(crate) fn expiring_for(&self, node: PublicKey, now: u64) -> impl Iterator<Item = Expiring> {
         let is_operator = self.operators().contains(&node);
         let has_lease = self.member(&node, now).is_some_and(|it| it.expires.is_some());

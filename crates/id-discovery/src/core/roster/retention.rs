@@ -49,7 +49,7 @@ pub(super) fn validity(record: &SignedRecord, state: &State) -> Option<Range<u64
 }
 
 /// Drops the records that have no effect, have expired or don't fit. Returns whether any were.
-/// `on_untimely` gets those that another time would have kept.
+/// `on_untimely` gets each record that is dropped only because of the time.
 pub(super) fn prune(
     records: &mut Records,
     origin: &Origin,

@@ -127,7 +127,7 @@ impl Invite {
         }
     }
 
-    /// Returns whether it admits no further node, but an operator has yet to list those that stay.
+    /// Returns whether the invitation refuses joins, but no operator has listed the users that stay.
     pub fn is_closing(&self) -> bool {
         self.is_closing && self.kept.is_none()
     }

@@ -14,8 +14,8 @@ pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_secs(20);
 const MIN_STEP: Duration = Duration::from_secs(30);
 /// A longer interval between two calls means that the process was stopped. Origin: a guess.
 const MAX_INTERVAL: Duration = Duration::from_secs(120);
-/// How long a node waits for most members. Those that it misses may be laptops that are simply off. It
-/// waits on while a more senior operator is missing, so that only one side of a partition gives up.
+/// How long a node waits for most members. The missing ones may be laptops that are off. The node
+/// keeps waiting while a more senior operator is missing, so that only one side of a partition gives up.
 /// Origin: a guess; twenty times what a node needs to find the members that run.
 const MAJORITY_TIME: Duration = Duration::from_secs(600);
 
