@@ -101,6 +101,9 @@ pub(crate) struct Secrets {
     admission: Option<Admission>,
     /// The Unix time in seconds at which this node's lease is renewed.
     renew_at: Option<u64>,
+    /// The Unix time in seconds at which that was decided. A clock that was ahead then may have shown
+    /// the lease or the invitation as expired.
+    renewal_planned_at: u64,
     /// The member that has last refused this node and its invitations.
     refused_by: Option<PublicKey>,
     /// The roster with the notice of this node's revocation. A restarted node requests it again.
@@ -167,6 +170,7 @@ impl Secrets {
             currency: Currency::default(),
             admission: admission.map(|it| it.of(&me)),
             renew_at: None,
+            renewal_planned_at: 0,
             refused_by: None,
             keyring,
             networks,

@@ -130,6 +130,7 @@ impl Secrets {
             renewal = plan(self);
         }
         self.renew_at = renewal.map(|(_, at)| at.max(now + 1));
+        self.renewal_planned_at = now;
     }
 
     /// Returns the joins to present to a member that does not list this node, unless they are known to

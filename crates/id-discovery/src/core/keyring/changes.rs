@@ -210,7 +210,9 @@ impl Secrets {
     /// Returns when [`Self::settle`] has work to do, in Unix time.
     pub(crate) fn next_due(&self, now: Duration) -> Option<Duration> {
         let expiry = self.roster.as_ref().and_then(|it| it.next_expiry(now.as_secs()));
-        let others = [self.renew_at, expiry, self.save_at].into_iter().flatten();
+        let has_gone_back = now.as_secs() < self.renewal_planned_at;
+        let renewal = if has_gone_back { Some(now.as_secs()) } else { self.renew_at };
+        let others = [renewal, expiry, self.save_at].into_iter().flatten();
         others.map(Duration::from_secs).chain(self.finish_at).min()
     }
 

@@ -326,8 +326,9 @@ fn run(seeds: impl Iterator<Item = u64>) {
 
 #[test]
 fn members_stay_for_a_year() {
-    // In the last, all clocks are wrong on two days in a row.
-    run((0..20).chain([630]));
+    // In 630, all clocks are wrong on two days in a row. In 688, a wrong clock shows a lease as ended,
+    // but not yet for long enough to drop its record.
+    run((0..20).chain([630, 688]));
 }
 
 #[test]
