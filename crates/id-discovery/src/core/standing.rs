@@ -105,7 +105,7 @@ impl Listing<'_> {
         } else if view.is_fetching_first_table() {
             Some("fetching the table")
         } else if self.channels.gossip && view.awaits_reunion(self.now.mono) {
-            Some("searching for the peers of its last run")
+            Some("searching for the peers that it knew")
         } else {
             self.is_changing_secret().then_some("the network is changing its secret")
         }

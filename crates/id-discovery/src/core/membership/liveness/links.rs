@@ -185,7 +185,7 @@ impl Membership {
         }
         self.detector.on_connected(self.presence.has_out_of_reach(), now.mono);
         self.announcer.on_connected(now);
-        if self.presence.end_isolation() {
+        if self.presence.end_isolation(now.mono) {
             // The responses may have been missed. A dead peer comes into doubt again.
             let suspects: Vec<_> = self.suspicions.suspects().copied().collect();
             suspects.iter().for_each(|peer| self.acquit(peer, now));

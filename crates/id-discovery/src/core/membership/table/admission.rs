@@ -107,6 +107,7 @@ impl Membership {
         if !self.may_be_outdated(by) || self.table.len() > 4 * BATCH {
             self.on_sign_of_life(peer);
         }
+        self.out.changed |= self.presence.on_listed(peer);
     }
 
     /// Returns whether the table of `by` may list long-dead peers. A response can precede the digest

@@ -212,8 +212,16 @@ impl Presence {
     }
 
     /// Ends the isolation. Returns whether there was one.
-    pub(in crate::core::membership) fn end_isolation(&mut self) -> bool {
-        self.isolated.take().is_some()
+    pub(in crate::core::membership) fn end_isolation(&mut self, now: Duration) -> bool {
+        if self.isolated.take().is_none() {
+            return false;
+        }
+        let gone = self.gone.iter().filter(|(_, it)| it.state == PeerState::OutOfReach);
+        // The network of a new secret loads the saved peers too, although the node has not restarted.
+        let earlier = self.earlier.iter().filter(|_| now < reunion::DISPUTED_REUNION_TIME);
+        let unheard = gone.chain(earlier).map(|(peer, _)| peer).chain(self.out_of_reach.keys());
+        self.reunion.renew(unheard.copied(), now);
+        true
     }
 
     /// Records an accepted announcement, which replaces `old` in the table.
@@ -234,7 +242,6 @@ impl Presence {
             _ => {}
         }
         self.missed_leaves.on_return(&peer, &self.gone);
-        self.reunion.remove(&peer);
         self.forget(&peer);
         self.on_alive(&peer);
     }
@@ -262,6 +269,7 @@ impl Presence {
     /// Records a sign of life.
     pub(in crate::core::membership) fn on_alive(&mut self, peer: &PublicKey) {
         self.out_of_reach.remove(peer);
+        self.reunion.remove(peer);
     }
 
     /// Records the first suspicion of a peer.
@@ -282,6 +290,7 @@ impl Presence {
     fn on_gone(&mut self, gone: GonePeer, why: Removal, table: &Table, now: Now, out: &mut Outbox) {
         let (entry, state) = (&gone.entry.clone(), gone.state);
         self.newcomers.remove(entry);
+        self.reunion.remove(&entry.node_id());
         let out_of_reach = self.out_of_reach.remove(&entry.node_id());
         let has_left = state == PeerState::Left;
         let has_departed = has_left || why.is_silence();

@@ -1,21 +1,24 @@
-//! Tracks the peers of a node's last run that have not appeared since its restart.
+//! Tracks the known peers that have not appeared since a restart, or since the end of an isolation.
 //!
-//! The first table after a restart may come from a node that has restarted too, so it does not prove
-//! that a missing peer is gone. The node's list counts as incomplete while it awaits such a peer.
+//! The first table may come from a node that has had the same fault. It then proves neither that a
+//! missing peer is gone, nor that a listed peer is alive. The node's list counts as incomplete while
+//! it awaits such a peer.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 
-/// How long after the start a peer is awaited. Origin: the timeout of a dial.
-const REUNION_TIME: Duration = Duration::from_secs(10);
+/// How long a peer is awaited. Origin: the timeout of a dial.
+pub(super) const REUNION_TIME: Duration = Duration::from_secs(10);
 /// The same for a peer that a neighbour still lists, with an announcement too old to accept. Origin:
 /// the bound on failure detection, by which that neighbour has heard or removed the peer.
-const DISPUTED_REUNION_TIME: Duration = Duration::from_secs(30);
+pub(super) const DISPUTED_REUNION_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Reunion {
     peers: BTreeMap<PublicKey, Awaited>,
+    /// When the last isolation ended, or zero for the node's start.
+    since: Duration,
 }
 
 #[derive(Debug)]
@@ -30,6 +33,14 @@ impl Reunion {
         self.peers.insert(peer, Awaited { until: REUNION_TIME, unverified });
     }
 
+    /// Begins the wait for `peers` again, at the end of an isolation.
+    pub(super) fn renew(&mut self, peers: impl Iterator<Item = PublicKey>, now: Duration) {
+        for peer in peers {
+            self.since = now;
+            self.peers.insert(peer, Awaited { until: now + REUNION_TIME, unverified: None });
+        }
+    }
+
     pub(super) fn remove(&mut self, peer: &PublicKey) {
         self.peers.remove(peer);
     }
@@ -40,12 +51,13 @@ impl Reunion {
 
     /// Records that a neighbour lists `peer`. Returns whether that prolongs the wait.
     pub(super) fn on_listed(&mut self, peer: &PublicKey) -> bool {
-        let awaited = self.peers.get_mut(peer).filter(|it| it.until < DISPUTED_REUNION_TIME);
-        awaited.map(|it| it.until = DISPUTED_REUNION_TIME).is_some()
+        let until = self.since + DISPUTED_REUNION_TIME;
+        let awaited = self.peers.get_mut(peer).filter(|it| it.until < until);
+        awaited.map(|it| it.until = until).is_some()
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
-        if now >= DISPUTED_REUNION_TIME {
+        if now >= self.since + DISPUTED_REUNION_TIME {
             self.peers.clear();
         }
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use id_proto::{PeerEntry, PeerState, SignedAnnouncement, StatedPeer, iroh_base::PublicKey};
 
-use super::{GonePeer, GonePeers, last_sign_of_life};
+use super::{GonePeer, GonePeers, last_sign_of_life, reunion::REUNION_TIME};
 use crate::core::{
     Peer,
     membership::{Entry, Moment, View},
@@ -20,7 +20,7 @@ pub(crate) struct PresenceSnapshot {
     pub(super) gone: Arc<GonePeers>,
     pub(super) retired: Arc<GonePeers>,
     pub(super) earlier: Arc<GonePeers>,
-    /// The missing peers of the last run, and until when each is awaited.
+    /// The peers that are missing since a restart or an isolation, and until when each is awaited.
     pub(super) reunion: Vec<(PublicKey, Duration)>,
     pub(super) has_synced: bool,
     pub(super) has_ever_synced: bool,
@@ -128,9 +128,11 @@ impl View {
         !self.isolated && !self.neighbours.is_empty() && !self.knowledge.presence.has_ever_synced
     }
 
-    /// Returns whether a peer of the last run is missing, and may still appear.
+    /// Returns whether a peer is missing since a restart or an isolation, and may still appear. A
+    /// node that hears no peer waits only after its start, and otherwise counts as isolated.
     pub(crate) fn awaits_reunion(&self, now: Duration) -> bool {
-        self.knowledge.presence.reunion.iter().any(|(_, until)| now < *until)
+        (now < REUNION_TIME || !self.isolated && !self.entries.is_empty())
+            && self.knowledge.presence.reunion.iter().any(|(_, until)| now < *until)
     }
 
     /// Returns the peers of an earlier run that have neither appeared nor been found missing.
