@@ -4,7 +4,15 @@ mod addresses;
 mod socket;
 pub mod zone;
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::future::join_all;
 use id_proto::{iroh_base::PublicKey, services::wire::Refusal};
@@ -17,9 +25,9 @@ use tokio::{
 };
 
 use self::{
-    addresses::Addresses,
+    addresses::{Addresses, LONG_WAIT, SHORT_WAIT},
     socket::{Route, Socket},
-    zone::{Found, Host, Subject, Zone},
+    zone::{Found, Host, Query, Subject, Zone},
 };
 use super::{Shared, directory::Directory, forward::ACCEPT_DELAY};
 
@@ -56,13 +64,21 @@ pub(super) struct Server {
     sockets: Sockets,
     zone: Zone,
     addresses: Addresses,
+    /// Whether the node's list was in doubt at the last query.
+    was_in_doubt: AtomicBool,
 }
 
 impl Server {
     pub(super) fn new(shared: Arc<Shared>, sockets: Sockets) -> Self {
         let zone = Zone::of_topic(shared.reader.responder().network.topic());
         tracing::info!(%zone, "serving DNS");
-        Self { addresses: Addresses::new(shared.clone()), shared, sockets, zone }
+        Self {
+            addresses: Addresses::new(shared.clone()),
+            shared,
+            sockets,
+            zone,
+            was_in_doubt: AtomicBool::new(false),
+        }
     }
 
     pub(super) async fn run(self: Arc<Self>) {
@@ -115,39 +131,69 @@ impl Server {
     ) -> Option<Vec<u8>> {
         let query = self.zone.parse(query)?;
         let found = match query.subject() {
-            Some(subject) => self.find_vouched(subject, client).await,
+            Some(subject) => self.find_vouched(&query, subject, client).await,
             None => Found::Nothing,
         };
         query.respond(&found, udp)
     }
 
     /// Denies no name while the node's list is in doubt, so that resolvers ask their next server.
-    async fn find_vouched(&self, subject: &Subject, client: SocketAddr) -> Found {
+    async fn find_vouched(
+        &self,
+        query: &Query<'_>,
+        subject: &Subject,
+        client: SocketAddr,
+    ) -> Found {
         let directory = self.shared.directory();
         let doubt = self.shared.reader.responder().doubt(&directory.view);
+        // Probes that failed during an isolation say nothing about the members.
+        if self.was_in_doubt.swap(doubt.is_some(), Ordering::Relaxed) && doubt.is_none() {
+            self.addresses.clear();
+        }
         if doubt.as_ref().is_some_and(|it| it.is_joining()) {
             return Found::NotReady;
         }
-        let found = self.find(directory, subject, client).await;
+        let found = self.find(directory, query, subject, client).await;
         let is_positive =
             matches!(&found, Found::Hosts(all) if all.iter().any(|it| !it.ips.is_empty()));
         if is_positive || doubt.is_none() { found } else { Found::NotReady }
     }
 
-    async fn find(&self, directory: Directory, subject: &Subject, client: SocketAddr) -> Found {
+    async fn find(
+        &self,
+        directory: Directory,
+        query: &Query<'_>,
+        subject: &Subject,
+        client: SocketAddr,
+    ) -> Found {
         let mut members = match select(&directory, subject) {
             Ok(members) => members,
             Err(Refusal::UnknownMember | Refusal::UnknownService) => return Found::Nothing,
             Err(_) => Vec::new(),
         };
         members.shuffle(&mut rand::rng());
-        let host = async |(id, port)| {
-            let mut ips = self.addresses.verified(&directory, id, client.ip()).await;
-            ips.retain(|ip| !ip.is_loopback() || is_loopback(client));
-            let identity = directory.identity(id);
-            Host { id, name: identity.name.filter(|_| identity.is_vouched), port, ips }
-        };
-        Found::Hosts(join_all(members.into_iter().take(MAX_HOSTS).map(host)).await)
+        members.truncate(MAX_HOSTS);
+        let is_usable = |ip: &IpAddr| !ip.is_loopback() || is_loopback(client);
+        let answers =
+            |ips: &[IpAddr]| ips.iter().any(|ip| is_usable(ip) && query.is_answered_by(*ip));
+        // An empty answer says that no member is reachable, so it must not rest on an open probe.
+        for wait in [SHORT_WAIT, LONG_WAIT] {
+            let lookups = members
+                .iter()
+                .map(|(id, _)| self.addresses.look_up(&directory, *id, client.ip(), wait));
+            let lookups = join_all(lookups).await;
+            let is_empty = !lookups.iter().any(|it| answers(&it.verified));
+            if is_empty && lookups.iter().any(|it| answers(&it.undecided)) {
+                continue;
+            }
+            let hosts = members.into_iter().zip(lookups).map(|((id, port), lookup)| {
+                let identity = directory.identity(id);
+                let ips = lookup.verified.into_iter().filter(is_usable).collect();
+                Host { id, name: identity.name.filter(|_| identity.is_vouched), port, ips }
+            });
+            return Found::Hosts(hosts.collect());
+        }
+        Found::NotReady
     }
 }
 

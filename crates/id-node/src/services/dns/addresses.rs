@@ -24,8 +24,14 @@ use crate::{
     services::{Shared, directory::Directory, lock},
 };
 
-/// How long queries wait for the first probe of an address. Origin: below HAProxy's timeout of 1 s.
-const FIRST_WAIT: Duration = Duration::from_millis(800);
+/// How long after the start of a probe queries wait for it. Origin: below HAProxy's timeout of 1 s.
+pub(super) const SHORT_WAIT: Duration = Duration::from_millis(800);
+/// The same for a query whose answer would be empty. Origin: a whole probe, and below the 5 s after
+/// which resolvers give up.
+pub(super) const LONG_WAIT: Duration = Duration::from_secs(4);
+/// After this many failures in a row, queries no longer wait for the probes of an address. Origin:
+/// one may be due to a brief outage.
+const MAX_FAILURES: u32 = 2;
 /// The least and the most time between probes of a silent address. Origin: like `/targets`.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 /// The time for which a success holds. Origin: a guess.
@@ -47,11 +53,22 @@ pub(super) struct Addresses {
     pending: Arc<Semaphore>,
 }
 
+/// The addresses of a member.
+#[derive(Debug, Default)]
+pub(super) struct Lookup {
+    /// In the member's order of preference.
+    pub(super) verified: Vec<IpAddr>,
+    /// The addresses whose probe has outlasted the wait, or has found no slot.
+    pub(super) undecided: Vec<IpAddr>,
+}
+
 #[derive(Debug)]
 struct Probe {
     /// The start of the first probe since the last success.
     first: Instant,
     started: Instant,
+    /// The number of failed probes from `first` until this one.
+    n_failures: u32,
     /// The start of the last successful probe before this one.
     earlier_success: Option<Instant>,
     is_verified: SetOnce<bool>,
@@ -59,10 +76,11 @@ struct Probe {
 
 impl Probe {
     fn after(last: Option<&Self>, now: Instant) -> Self {
-        let first =
-            last.filter(|it| it.is_verified.get() != Some(&true)).map_or(now, |it| it.first);
+        let failed = last.filter(|it| it.is_verified.get() != Some(&true));
+        let (first, n_failures) =
+            failed.map_or((now, 0), |it| (it.first, it.n_failures.saturating_add(1)));
         let earlier_success = last.and_then(Self::last_success);
-        Self { first, started: now, earlier_success, is_verified: SetOnce::new() }
+        Self { first, started: now, n_failures, earlier_success, is_verified: SetOnce::new() }
     }
 
     fn last_success(&self) -> Option<Instant> {
@@ -75,6 +93,14 @@ impl Probe {
 
     fn holds(&self, now: Instant) -> bool {
         self.last_success().is_some_and(|at| now < at + LIFETIME)
+    }
+
+    /// Returns whether the address is verified, or `None` if that is still open after `wait`.
+    async fn result(&self, wait: Duration) -> Option<bool> {
+        if !self.holds(Instant::now()) && self.n_failures < MAX_FAILURES {
+            timeout_at(self.started + wait, self.is_verified.wait()).await.ok()?;
+        }
+        Some(self.holds(Instant::now()))
     }
 
     fn is_due(&self, now: Instant) -> bool {
@@ -93,33 +119,39 @@ impl Addresses {
         Self { shared, probes: Mutex::default(), own: Mutex::default(), running, pending }
     }
 
-    /// Returns the verified addresses of a live member, in its order of preference.
-    pub(super) async fn verified(
+    /// Forgets all results.
+    pub(super) fn clear(&self) {
+        lock(&self.probes).clear();
+    }
+
+    /// Verifies the addresses of a live member. `wait` counts from the start of each probe.
+    pub(super) async fn look_up(
         &self,
         directory: &Directory,
         id: PublicKey,
         client: IpAddr,
-    ) -> Vec<IpAddr> {
+        wait: Duration,
+    ) -> Lookup {
         let me = self.shared.endpoint.id();
         let own = announced(directory, me);
         if std::mem::replace(&mut *lock(&self.own), own.clone()) != own {
-            lock(&self.probes).clear();
+            self.clear();
         }
         if id == me {
-            return own_ips(&own, client);
+            return Lookup { verified: own_ips(&own, client), undecided: Vec::new() };
         }
-        let verify = |addr: SocketAddr| async move {
-            let probe = self.probe(directory, id, addr)?;
-            if !probe.holds(Instant::now()) {
-                timeout_at(probe.first + FIRST_WAIT, probe.is_verified.wait()).await.ok()?;
+        let verify =
+            |addr: SocketAddr| async move { self.probe(directory, id, addr)?.result(wait).await };
+        let (addrs, mut lookup) = (announced(directory, id), Lookup::default());
+        let results = join_all(addrs.iter().copied().map(verify)).await;
+        for (addr, result) in addrs.iter().zip(results) {
+            match result {
+                Some(true) => lookup.verified.push(addr.ip().to_canonical()),
+                Some(false) => {}
+                None => lookup.undecided.push(addr.ip().to_canonical()),
             }
-            probe.holds(Instant::now()).then(|| addr.ip().to_canonical())
-        };
-        join_all(announced(directory, id).into_iter().map(verify))
-            .await
-            .into_iter()
-            .flatten()
-            .collect()
+        }
+        lookup
     }
 
     /// Returns the last probe of an address, or starts one.
@@ -184,6 +216,18 @@ mod tests {
         assert!(lost.holds(at(29)) && !lost.holds(at(30)));
         let renewed = ended(Some(&lost), 20, true);
         assert!(renewed.holds(at(49)) && !renewed.holds(at(50)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn queries_wait_for_a_probe_until_two_have_failed() {
+        let mut last = None;
+        for expected in [(None, SHORT_WAIT), (None, SHORT_WAIT), (Some(false), Duration::ZERO)] {
+            let probe = Probe::after(last.as_ref(), Instant::now());
+            assert_eq!((probe.result(SHORT_WAIT).await, probe.started.elapsed()), expected);
+            probe.is_verified.set(false).unwrap();
+            assert_eq!(probe.result(LONG_WAIT).await, Some(false));
+            last = Some(probe);
+        }
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub(super) enum Subject {
 pub enum Found {
     /// The name does not exist.
     Nothing,
-    /// The node has no complete table yet.
+    /// The node has no complete table yet, or is still verifying the addresses.
     NotReady,
     /// The name exists, and these members are up.
     Hosts(Vec<Host>),
@@ -166,6 +166,15 @@ impl Query<'_> {
         match &self.meaning {
             Meaning::Leaf(subject) => Some(subject),
             _ => None,
+        }
+    }
+
+    /// Returns whether a host with this address would be in the answer.
+    pub(super) fn is_answered_by(&self, ip: IpAddr) -> bool {
+        match self.message.queries.first().map(|it| it.query_type) {
+            Some(RecordType::A) => ip.is_ipv4(),
+            Some(RecordType::AAAA) => ip.is_ipv6(),
+            other => matches!(other, Some(RecordType::SRV | RecordType::ANY)),
         }
     }
 
