@@ -7,7 +7,9 @@ mod checker;
 mod cluster;
 mod history;
 mod host;
+mod isolation;
 mod rosters;
+mod secret_changes;
 
 use std::{ops::Range, time::Duration};
 
@@ -15,7 +17,7 @@ use id_harness::topology::Topology;
 use id_proto::PeerState;
 
 use self::{
-    checker::{Broken, check, check_with_bound},
+    checker::{Broken, check},
     cluster::Cluster,
     history::{Fault, History, Layout, Rules, Step},
 };
@@ -107,17 +109,8 @@ const REVOKED_BRIDGE_SEED: u64 = 437;
 
 /// The history in which paused hosts of a large network miss a crash and two revocations. They
 /// report the crash only after their handover, which docs/failure-detection.md states as a limit.
-/// The sweep omits its revocations, and the next test runs it unchanged.
+/// The sweep omits its revocations, and [`secret_changes`] runs both seeds unchanged.
 const MISSED_CRASH_SEED: u64 = 9978;
-
-#[test]
-#[ignore = "long"]
-fn handover_delays_the_report_of_a_missed_crash() {
-    let history = History::generate(MISSED_CRASH_SEED);
-    let verdict = check(&history).map_err(|(broken, _)| broken);
-    assert_eq!(verdict, Err(Broken::DeadListed), "the sweep no longer needs its exception");
-    assert_eq!(check_with_bound(&history, Duration::from_secs(125)), Ok(()));
-}
 
 #[test]
 #[ignore = "takes hours unless optimised; N is the number of histories, SEED the first seed"]

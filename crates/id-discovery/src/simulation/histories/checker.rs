@@ -25,6 +25,22 @@ const RECOVERY: Duration = Duration::from_secs(45);
 const REST: Duration = Duration::from_secs(40);
 const TRAFFIC_AT_REST: u64 = 1000;
 
+/// The allowances of a check.
+#[derive(Clone, Copy)]
+pub(super) struct Bounds {
+    /// How long a dead peer may be listed during other faults.
+    pub(super) dead_during_faults: Duration,
+    /// Whether starved hosts count as reachable, and the bound for a healthy network also applies
+    /// to a host that shuts down, and during a change of the secret.
+    pub(super) is_strict: bool,
+}
+
+impl Bounds {
+    pub(super) const DOCUMENTED: Self =
+        Self { dead_during_faults: DEAD_DURING_FAULTS, is_strict: false };
+    pub(super) const STRICT: Self = Self { is_strict: true, ..Self::DOCUMENTED };
+}
+
 /// The guarantee that a history has broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Broken {
@@ -59,16 +75,16 @@ struct Checker<'a> {
     awake_since: Vec<Option<Duration>>,
     /// Since when each host is neither paused nor starved.
     fit_since: Vec<Option<Duration>>,
-    dead_during_faults: Duration,
+    bounds: Bounds,
 }
 
 /// Runs a history, and returns the first broken guarantee.
 pub(super) fn check(history: &History) -> Verdict {
-    check_with_bound(history, DEAD_DURING_FAULTS)
+    check_with(history, Bounds::DOCUMENTED)
 }
 
-/// Like [`check`], with another bound on how long a dead peer may be listed during other faults.
-pub(super) fn check_with_bound(history: &History, dead_during_faults: Duration) -> Verdict {
+/// Like [`check`], with other bounds.
+pub(super) fn check_with(history: &History, bounds: Bounds) -> Verdict {
     let n = history.layout.len();
     let mut checker = Checker {
         cluster: Cluster::new(history),
@@ -78,7 +94,7 @@ pub(super) fn check_with_bound(history: &History, dead_during_faults: Duration) 
         died_at: vec![None; n],
         awake_since: vec![None; n],
         fit_since: vec![None; n],
-        dead_during_faults,
+        bounds,
     };
     checker.run().map_err(|(broken, what)| (broken, format!("at {:?}, {what}", checker.now())))
 }
@@ -140,7 +156,7 @@ impl Checker<'_> {
         let is_up = |id: Id| {
             self.cluster.is_awake(id)
                 && !self.is_revoked(id, OPERATOR)
-                && network.faults[id].n_sharing == 0
+                && (self.bounds.is_strict || network.faults[id].n_sharing == 0)
         };
         let is_up: Vec<_> = (0..self.pairs.len()).map(is_up).collect();
         let passes = |from: Id, to: Id| {
@@ -264,14 +280,18 @@ impl Checker<'_> {
 
     fn check_dead(&self, dead: Id) -> Verdict {
         let Some(died_at) = self.died_at[dead] else { return Ok(()) };
+        let Bounds { dead_during_faults, is_strict } = self.bounds;
         let steps = self.cluster.history.steps.iter();
+        let steps =
+            steps.filter(|it| !is_strict || !it.fault.changes_secret() && !it.hosts.is_empty());
         let mut recent =
             steps.filter(|it| it.at < died_at + DEAD_FOR && died_at < it.end() + RECOVERY);
         let is_calm = recent.all(|it| {
             let is_lasting = it.until.is_none_or(|until| until >= died_at + DEAD_FOR);
-            it.fault == Fault::Crash && it.at == died_at && is_lasting
+            let is_death = it.fault == Fault::Crash || is_strict && it.fault == Fault::Stop;
+            is_death && it.at == died_at && is_lasting
         });
-        if self.now() < died_at + if is_calm { DEAD_FOR } else { self.dead_during_faults } {
+        if self.now() < died_at + if is_calm { DEAD_FOR } else { dead_during_faults } {
             return Ok(());
         }
         (0..self.pairs.len()).try_for_each(|id| {

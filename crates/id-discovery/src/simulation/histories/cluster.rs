@@ -53,6 +53,19 @@ impl Networks {
         })
     }
 
+    /// Advances all networks by one tick. A host has one processor, so its work in one network
+    /// throttles it in all. The first network to run varies, or it would starve the others.
+    fn tick(&mut self) {
+        let n = self.all.len();
+        let first = StdRng::seed_from_u64(self.now.as_millis() as u64).random_range(0..n);
+        for index in (first..n).chain(0..first) {
+            self.all[index].run_for(TICK);
+            let faults = self.all[index].faults.clone();
+            self.all.iter_mut().for_each(|it| it.faults.clone_from(&faults));
+        }
+        self.now += TICK;
+    }
+
     pub(super) fn step(&mut self, index: usize, id: Id, input: Input<'_>) {
         self.all[index].with(id, |node, world| node.step(input, world));
     }
@@ -137,8 +150,7 @@ impl<'a> Cluster<'a> {
 
     /// Advances by one tick. Returns whether a fault has begun or ended.
     pub(super) fn tick(&mut self) -> bool {
-        self.networks.all.iter_mut().for_each(|network| network.run_for(TICK));
-        self.networks.now += TICK;
+        self.networks.tick();
         let (now, steps) = (self.networks.now, &self.history.steps);
         let has_changed = now <= start_of(self.hosts.len())
             || steps.iter().any(|step| now == step.at || now == step.end());

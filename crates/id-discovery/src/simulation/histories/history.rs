@@ -45,6 +45,12 @@ pub(super) enum Fault {
     Revoke,
 }
 
+impl Fault {
+    pub(super) fn changes_secret(&self) -> bool {
+        matches!(self, Self::AddSecret | Self::UseSecret | Self::RemoveSecret | Self::Revoke)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct Step {
     pub(super) at: Duration,

@@ -20,6 +20,7 @@ use crate::{
             Merger, Switch, SwitchStep, Syncer, inheritance, likely_members, opens_link,
             takeover_size,
         },
+        standing::{Channels, Listing},
         sync_queue::SyncJob,
     },
     gossip::Notice,
@@ -67,6 +68,17 @@ impl Host {
     /// Returns the table that a client gets for the secret in use, and the ones for all others.
     pub(super) fn tables(&self) -> impl Iterator<Item = &Arc<View>> {
         self.process.iter().flat_map(|it| &it.joined).map(|(_, view)| view)
+    }
+
+    /// Returns one of the host's tables with the state by which its node judges it.
+    pub(super) fn listing<'a>(&'a self, table: &'a View, now: Duration) -> Listing<'a> {
+        Listing {
+            table,
+            merged: self.view().expect("the host runs"),
+            secrets: Some(&self.secrets),
+            channels: Channels { gossip: true, dht_or_dns: false, mdns: false },
+            now: self.params.clock(now),
+        }
     }
 
     pub(super) fn networks(&self) -> Vec<usize> {

@@ -6,13 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{Broken, Checker, RECOVERY, Verdict, require};
-use crate::{
-    core::{
-        View,
-        standing::{Channels, Listing},
-    },
-    simulation::Id,
-};
+use crate::{core::View, simulation::Id};
 
 /// A script on one host, which outlives the restarts of its node.
 #[derive(Clone)]
@@ -56,7 +50,7 @@ impl Checker<'_> {
                 continue;
             }
             // A client with one secret also heeds the number of peers that have only others.
-            let listing = self.listing(id, table);
+            let listing = host.listing(table, self.now());
             let has_staged_secrets = host.secrets.wanted().all().count() > 1;
             if listing.doubt().is_some() || has_staged_secrets && listing.omitted().next().is_some()
             {
@@ -76,21 +70,10 @@ impl Checker<'_> {
     /// A host that doubted its list forever would keep the invariant too.
     pub(super) fn check_none_is_joining(&self) -> Verdict {
         self.cluster.hosts.iter().try_for_each(|host| {
-            let doubt = host.tables().next().and_then(|it| self.listing(host.id, it).doubt());
+            let doubt = host.tables().next().and_then(|it| host.listing(it, self.now()).doubt());
             let joining = doubt.filter(|it| it.is_joining());
             require(joining.is_none(), Broken::WrongList, || format!("n{} is {joining:?}", host.id))
         })
-    }
-
-    fn listing<'a>(&'a self, id: Id, table: &'a View) -> Listing<'a> {
-        let host = &self.cluster.hosts[id];
-        Listing {
-            table,
-            merged: host.view().expect("the host runs"),
-            secrets: Some(&host.secrets),
-            channels: Channels { gossip: true, dht_or_dns: false, mdns: false },
-            now: host.params.clock(self.now()),
-        }
     }
 
     fn reachable_across_restarts(&self, id: Id) -> Vec<bool> {
