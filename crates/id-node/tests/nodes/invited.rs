@@ -48,6 +48,32 @@ async fn same_invitation_works_after_changes_missed_while_offline() {
 }
 
 #[tokio::test]
+async fn damaged_files_are_fetched_again_after_a_missed_change() {
+    lab(async |lab| {
+        let office = Office::with_roster(lab, "office").await;
+        for (name, lease_secs) in [("server", None), ("worker", Some(3600))] {
+            let (invitation, home) =
+                (office.invite(name, lease_secs).await, tempfile::tempdir().unwrap());
+            let app = App::invited(lab, &invitation, home.path()).await;
+            let id = app.id.id();
+            app.stop().await;
+            office.change_secret(&[]).await;
+            for file in ["roster", "keyring"] {
+                std::fs::write(home.path().join(file), [0; 512]).unwrap();
+            }
+
+            let back = App::invited(lab, &invitation, home.path()).await;
+            back.follows(&office.network()).await;
+            awaited("the operator", back.id.find(|peer| peer.id == office.node.id())).await;
+            assert_eq!(back.id.id(), id);
+            back.stop().await;
+            assert!(id_node::data_dir::roster(home.path(), 0).is_some(), "{name} has no roster");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn events_topics_and_connections_continue_across_a_change() {
     const ROOM: [u8; 32] = [7; 32];
     lab(async |lab| {

@@ -1,6 +1,9 @@
 //! What a network meets after its first day: absences, damaged files, wrong clocks and expiries.
 
-use std::{fs, time::Instant};
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -9,7 +12,7 @@ use super::{
     roster::{await_one_network, office, secret, until},
     standing::{await_standing, invitation},
 };
-use crate::{report::Finding, world::World};
+use crate::{network::Nat, report::Finding, world::World};
 
 const HUB: usize = 1;
 
@@ -45,6 +48,12 @@ fn shell_says(world: &World, host: usize, script: &str) -> Result<String> {
 
 fn set_clocks(world: &World, offset: &str) -> Result<()> {
     (1..=world.n_hosts()).try_for_each(|host| world.set_clock(host, offset))
+}
+
+/// Fills files of the data directory with zeros, as a power cut may.
+fn zero(world: &World, host: usize, files: &[&str]) -> Result<()> {
+    let mut paths = files.iter().map(|it| world.data_dir(host).join(it));
+    Ok(paths.try_for_each(|path| fs::write(&path, vec![0; fs::read(&path)?.len()]))?)
 }
 
 /// An operator returns after the fleet's invitation has expired, and revokes another one offline.
@@ -127,6 +136,48 @@ pub(super) fn workers(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(0))
 }
 
+/// Workers behind strict NAT miss their lease and a new secret, and start while their hub is off.
+/// Then each loses files.
+pub(super) fn behind_nat(world: &mut World) -> Result<Finding> {
+    let (unit, pod) = (2, 3);
+    world.impair(0, Duration::from_millis(20))?;
+    [unit, pod].into_iter().try_for_each(|host| world.move_home(host, Nat::Strict))?;
+    world.mute_mdns()?;
+    set_clocks(world, "+0")?;
+    world.start(HUB, &["init", "office", "--listen-port", "4433"])?;
+    let web = invitation(world, HUB, &["--name", "web", "--reusable", "--expires", "90d"])?;
+    let start_both = |world: &mut World| {
+        world.start(unit, &[])?;
+        world.start(pod, &["join", &web])
+    };
+    let await_all = |world: &mut World| {
+        [HUB, unit, pod]
+            .into_iter()
+            .try_for_each(|it| await_members(world, it, &[HUB, unit, pod]))?;
+        await_one_network(world, &[HUB, unit, pod], &[])?;
+        until("the hub relays", || Ok(world.cli(unit, &["ping", &world.id(pod)?])?.1 == Some(0)))
+    };
+    world.start_together(&[unit, pod], &["join", &web])?;
+    await_all(world)?;
+    world.stop(&[HUB, unit, pod])?;
+    set_clocks(world, "+30d")?;
+    world.start(HUB, &[])?;
+    invitation(world, HUB, &["--name", "spare"])?;
+    let before = secret(world, HUB)?;
+    messages(world, HUB, &["revoke", "--invitation", "spare"])?;
+    ensure!(secret(world, HUB)? != before, "the revocation has not changed the secret");
+    world.stop(&[HUB])?;
+    start_both(world)?;
+    world.start(HUB, &[])?;
+    await_all(world).context("after the absence")?;
+
+    world.stop(&[unit, pod])?;
+    [unit, pod].into_iter().try_for_each(|host| zero(world, host, &["roster", "keyring"]))?;
+    start_both(world)?;
+    await_all(world).context("after the damage")?;
+    Ok(Finding::count(0))
+}
+
 /// An invitation is revoked with its members, by an operator that has never heard of one of them.
 pub(super) fn expelled(world: &mut World) -> Result<Finding> {
     let (server, worker) = (2, 3);
@@ -172,9 +223,7 @@ pub(super) fn power_cut(world: &mut World) -> Result<Finding> {
         let saved = world.data_dir(host).join("saved.toml");
         for files in [&["roster"][..], &["keyring"], &["roster", "keyring"]] {
             world.stop(&[host])?;
-            for file in files.iter().map(|it| world.data_dir(host).join(it)) {
-                fs::write(&file, vec![0; fs::read(&file)?.len()])?;
-            }
+            zero(world, host, files)?;
             world.start(host, command).with_context(|| format!("without {files:?}"))?;
             await_members(world, host, &[HUB, member, other])?;
             await_one_network(world, &[HUB, member, other], &[])?;

@@ -69,6 +69,8 @@ const SURFACES: [(&str, &str); 9] = [
 /// The current step of the history, for the report of a short answer.
 static STEP: Mutex<&str> = Mutex::new("the start");
 
+const ISOLATION: &str = "the isolation";
+
 fn step() -> &'static str {
     *STEP.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -91,13 +93,14 @@ pub(crate) fn history(world: &mut World, n_revocations: usize, work: Work) -> Re
     let databases = PATIENT + 1..world.n_hosts();
     found(world, databases.clone())?;
     let names: Vec<_> = databases.map(|host| format!("n{host:02}")).collect();
-    // The README's script has a thread of its own.
-    let mut threads =
-        [(OPERATOR, &SURFACES[..1]), (OPERATOR, &SURFACES[1..]), (PATIENT, &SURFACES[..])].map(
-            |(host, all)| {
-                Vec::from_iter(all.iter().map(|it| Reader::new(world, host, *it, &names)))
-            },
-        );
+    // The README's script has a thread of its own. So has `/peers.json` during faults: it never
+    // waits, and so sees the brief states of a recovery.
+    let mut groups =
+        vec![(OPERATOR, &SURFACES[..1]), (OPERATOR, &SURFACES[1..]), (PATIENT, &SURFACES[..])];
+    groups.extend((work == Work::Mixed).then_some((PATIENT, &SURFACES[4..5])));
+    let mut threads = Vec::from_iter(groups.into_iter().map(|(host, all)| {
+        Vec::from_iter(all.iter().map(|it| Reader::new(world, host, *it, &names)))
+    }));
     threads.iter_mut().flatten().try_for_each(Reader::await_complete)?;
     let lists = |world: &World| world.printed("library", "list");
     until("the library lists all", || {
@@ -105,14 +108,14 @@ pub(crate) fn history(world: &mut World, n_revocations: usize, work: Work) -> Re
     })?;
     let (n_earlier, is_over) = (lists(world)?.len(), &AtomicBool::new(false));
     thread::scope(|scope| {
-        let threads = threads.each_mut().map(|readers| {
+        let threads = Vec::from_iter(threads.iter_mut().map(|readers| {
             scope.spawn(move || {
                 while !is_over.load(Ordering::Relaxed) {
                     readers.iter_mut().try_for_each(Reader::record)?;
                 }
                 anyhow::Ok(())
             })
-        });
+        }));
         let outcome = perform(world, n_revocations, work);
         is_over.store(true, Ordering::Relaxed);
         threads.into_iter().try_for_each(|it| it.join().expect("readers do not panic")).and(outcome)
@@ -177,7 +180,7 @@ fn perform(world: &mut World, n_revocations: usize, work: Work) -> Result<()> {
         world.start(PATIENT, &[])?;
         await_agreement(world, &world.running())?;
     }
-    begin("the isolation");
+    begin(ISOLATION);
     world.cut(&[PATIENT])?;
     until("the isolated node lists no peer", || {
         Ok(world.document(PATIENT, &["status"])?["status"]["table_size"] == 0)
@@ -202,6 +205,9 @@ struct Reader<'a> {
     label: String,
     script: Command,
     names: &'a [String],
+    /// Whether it is the patient's DNS server, which serves only the addresses that it can reach. It
+    /// may find that it reaches none before its node counts as isolated.
+    needs_reach: bool,
     n_complete: usize,
     n_refused: usize,
     /// What the last read has printed on stderr.
@@ -228,6 +234,7 @@ impl<'a> Reader<'a> {
             label,
             script,
             names,
+            needs_reach: host == PATIENT && surface == "DNS",
             n_complete: 0,
             n_refused: 0,
             messages: String::new(),
@@ -249,6 +256,7 @@ impl<'a> Reader<'a> {
         match self.read()?.map(|it| n_missing(&it, self.names)) {
             None => self.n_refused += 1,
             Some(0) => self.n_complete += 1,
+            Some(_) if self.needs_reach && step() == ISOLATION => self.n_refused += 1,
             Some(n) => {
                 let (ended, said) = (step(), self.messages.trim());
                 self.short.push(format!("{n} missing, read from {began} to {ended}: {said}"));

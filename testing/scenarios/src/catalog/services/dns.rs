@@ -1,6 +1,6 @@
 //! The node's DNS server, with real clients.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use id_testbed::project::capture;
@@ -24,6 +24,17 @@ const DNSMASQ: &str =
 fn dig(world: &World, port: u16, args: &str) -> Result<Vec<String>> {
     let script = format!("dig @127.0.0.1 -p {port} {args} | sort");
     Ok(capture(&mut world.shell(1, &script))?.lines().map(str::to_owned).collect())
+}
+
+/// The first query for a member whose handshake takes longer than the server's short wait.
+pub(crate) fn distant_member(world: &mut World) -> Result<Finding> {
+    office(world, &[DNS, ""])?;
+    until("the server is ready", || {
+        Ok(!dig(world, 8600, "+short n01.node.office.internal")?.is_empty())
+    })?;
+    world.impair(0, Duration::from_millis(420))?;
+    let answer = dig(world, 8600, "+short +tries=1 n02.node.office.internal")?;
+    Ok(Finding::count(usize::from(answer != [addr(2)])).noting(format!("the answer is {answer:?}")))
 }
 
 pub(crate) fn records(world: &mut World) -> Result<Finding> {
