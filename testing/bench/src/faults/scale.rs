@@ -2,6 +2,7 @@
 //! bare secret.
 
 mod fleet;
+mod slow_clock;
 mod trial;
 
 use std::{
@@ -62,12 +63,18 @@ enum Case {
     /// 150 start
     #[value(name = "form-150")]
     Form150,
-    /// 300 start, one is revoked, and ten crash
+    /// 300 start, one is revoked, and ten crash, on a saturated machine
     #[value(name = "form-300")]
     Form300,
     /// 500 start, ten crash, and the rest are crawled
     #[value(name = "form-500")]
     Form500,
+    /// 300 start, one is revoked, and ten crash, with clocks that are slowed fourfold
+    #[value(name = "slow-300")]
+    Slow300,
+    /// The same with 1,000 and twelvefold. It needs 9 GB, and runs only if it is named
+    #[value(name = "slow-1000")]
+    Slow1000,
     /// 200 start at once
     Burst,
     /// 200 get almost no processor time for a minute
@@ -84,8 +91,18 @@ impl Case {
             Self::Idle | Self::Life | Self::Form100 => 100,
             Self::Form150 => 150,
             Self::Burst | Self::Starved => 200,
-            Self::Form300 => 300,
+            Self::Form300 | Self::Slow300 => 300,
             Self::Form500 => 500,
+            Self::Slow1000 => 1000,
+        }
+    }
+
+    /// Returns by how much the clocks are slowed. Origin: forming then takes about half of two cores.
+    fn slowdown(self) -> u8 {
+        match self {
+            Self::Slow300 => 4,
+            Self::Slow1000 => 12,
+            _ => 1,
         }
     }
 
@@ -138,7 +155,13 @@ impl Case {
             (Self::Life, Figure::RevocationCpu) => Some(20.0),
             (Self::Life, Figure::RevocationBytes) => Some(40.0),
             (Self::Life | Self::Form150 | Self::Form300, Figure::FalseEvents) => Some(0.0),
-            (Self::Form300, Figure::Complete) => Some(30.0),
+            // An overload must end with correct lists, however long that takes.
+            (Self::Form300, _) => None,
+            (Self::Slow300 | Self::Slow1000, Figure::FalseEvents) => Some(0.0),
+            (Self::Slow300 | Self::Slow1000, Figure::Complete) => Some(5.0),
+            (Self::Slow300 | Self::Slow1000, Figure::Revocation) => Some(12.0),
+            (Self::Slow1000, Figure::CpuPerMember) => Some(0.8),
+            (Self::Slow1000, Figure::BytesPerMember) => Some(1.0),
             (Self::Form500, Figure::Complete) | (Self::Burst | Self::Starved, Figure::Rest) => {
                 Some(120.0)
             }
@@ -169,9 +192,11 @@ impl Scale {
         for case in Case::value_variants()
             .iter()
             .copied()
-            .filter(|it| self.only.is_empty() || self.only.contains(it))
+            .filter(|it| self.only.is_empty() && *it != Case::Slow1000 || self.only.contains(it))
         {
-            let has_peer = case.peer() != Kind::Serf || serf.is_some() && !self.no_serf;
+            // Go reads its clocks without the C library, so Serf's cannot be slowed.
+            let has_serf = serf.is_some() && !self.no_serf && case.slowdown() == 1;
+            let has_peer = case.peer() != Kind::Serf || has_serf;
             let n_of_peer = if has_peer { self.runs } else { 0 };
             let (ours, theirs) = case.alternate(self.runs, n_of_peer, &programs)?;
             print(case, &ours, &theirs, &mut report);

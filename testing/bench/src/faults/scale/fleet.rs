@@ -17,7 +17,7 @@ use id_testbed::{project::capture, usage::Usage};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::trial::LIMIT;
+use super::{slow_clock, trial::LIMIT};
 use crate::faults::{count::Change, journal::Journal, observer};
 
 /// Only one member in this many is observed, since that costs processor time too.
@@ -190,6 +190,7 @@ impl<'a> Fleet<'a> {
         command
             .env_clear()
             .env("HOME", self.scratch)
+            .envs(slow_clock::variables())
             .envs(env::var_os("PATH").map(|it| ("PATH", it)));
         command.current_dir(self.scratch).args(["-n", "15"]).arg(program);
         command

@@ -17,6 +17,7 @@ use serde_json::Value;
 use super::{
     Case,
     fleet::{Fleet, Kind},
+    slow_clock,
 };
 
 const START_GAP: Duration = Duration::from_millis(100);
@@ -44,6 +45,9 @@ pub(super) enum Figure {
     Complete,
     Cpu,
     Bytes,
+    CpuPerMember,
+    BytesPerMember,
+    Busy,
     Rest,
     IdleCpu,
     IdleTraffic,
@@ -54,6 +58,7 @@ pub(super) enum Figure {
     Revocation,
     RevocationCpu,
     RevocationBytes,
+    RevocationBusy,
     Crashes,
     Crawl,
     FalseEvents,
@@ -68,6 +73,10 @@ impl Figure {
             Self::Complete => ("lists complete after, s", 1),
             Self::Cpu => ("processor time to form, s", 1),
             Self::Bytes => ("traffic to form, MB", 1),
+            Self::CpuPerMember => ("processor time per member, s", 3),
+            Self::BytesPerMember => ("traffic per member to form, MB", 2),
+            Self::Busy => ("machine busy while forming, %", 0),
+            Self::RevocationBusy => ("machine busy until it is done, %", 0),
             Self::Rest => ("at rest after, s", 0),
             Self::IdleCpu => ("processor per member, % of a core", 2),
             Self::IdleTraffic => ("traffic per member, kB/s", 2),
@@ -100,6 +109,7 @@ pub(super) struct Trial {
 
 impl Trial {
     pub(super) fn run(&self) -> Result<Outcome> {
+        slow_clock::enter(self.case.slowdown(), &self.scratch)?;
         let fleet = Fleet::found(self.kind, &self.programs, &self.scratch)?;
         let mut run = Run { fleet, outcome: Outcome::new() };
         run.play(self.case, self.kind)?;
@@ -117,6 +127,7 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     fn play(&mut self, case: Case, kind: Kind) -> Result<()> {
+        let ticks = Ticks::now()?;
         let mut since = Instant::now() + Duration::from_secs(1);
         for _ in 1..case.n_members() {
             since += if case == Case::Burst { Duration::ZERO } else { START_GAP };
@@ -124,8 +135,12 @@ impl<'a> Run<'a> {
             self.fleet.join()?;
         }
         let is_complete = self.await_lists(Figure::Complete, since)?;
-        self.record(Figure::Cpu, self.cpu());
-        self.record(Figure::Bytes, megabytes()?);
+        let (cpu, sent, n_members) = (self.cpu(), megabytes()?, case.n_members() as f64);
+        self.record(Figure::Cpu, cpu);
+        self.record(Figure::Bytes, sent);
+        self.record(Figure::CpuPerMember, cpu / n_members);
+        self.record(Figure::BytesPerMember, sent / n_members);
+        self.record(Figure::Busy, ticks.percent_busy_since()?);
         if !is_complete || case == Case::Form150 || !self.await_rest(since)? {
             return Ok(());
         }
@@ -134,7 +149,9 @@ impl<'a> Run<'a> {
             Case::Life => self.live(since, kind),
             Case::Starved => self.starve(),
             Case::Form100 => self.revoke(),
-            Case::Form300 => self.revoke().and_then(|()| self.crash()),
+            Case::Form300 | Case::Slow300 | Case::Slow1000 => {
+                self.revoke().and_then(|()| self.crash())
+            }
             Case::Form500 if kind == Kind::Serf => self.crash(),
             Case::Form500 => self.crash().and_then(|()| self.crawl()),
             Case::Form150 | Case::Burst => Ok(()),
@@ -211,8 +228,10 @@ impl<'a> Run<'a> {
     /// Records the time until the command has succeeded and the lists are correct, and the costs.
     fn revoke(&mut self) -> Result<()> {
         let (since, cpu, sent) = (Instant::now(), self.cpu(), megabytes()?);
+        let ticks = Ticks::now()?;
         let result = self.fleet.revoke();
         self.await_lists(Figure::Revocation, since)?;
+        self.record(Figure::RevocationBusy, ticks.percent_busy_since()?);
         if let Err(error) = result {
             eprintln!("after {:.1?}: {error:#}", since.elapsed());
             self.outcome.insert(Figure::Revocation, None);
@@ -257,6 +276,27 @@ impl<'a> Run<'a> {
 
     fn cpu(&self) -> f64 {
         self.fleet.total(|usage| usage.cpu.as_secs_f64())
+    }
+}
+
+/// The processor time of the whole machine so far, in clock ticks.
+struct Ticks {
+    total: f64,
+    idle: f64,
+}
+
+impl Ticks {
+    fn now() -> Result<Self> {
+        let stat = fs::read_to_string("/proc/stat")?;
+        // The fields are user, nice, system, idle, iowait, irq, softirq and steal.
+        let fields = stat.split_whitespace().skip(1).take(8).map(str::parse);
+        let fields: Vec<f64> = fields.collect::<Result<_, _>>()?;
+        Ok(Self { total: fields.iter().sum(), idle: fields.iter().skip(3).take(2).sum() })
+    }
+
+    fn percent_busy_since(&self) -> Result<f64> {
+        let now = Self::now()?;
+        Ok(100.0 * (1.0 - (now.idle - self.idle) / (now.total - self.total).max(1.0)))
     }
 }
 
