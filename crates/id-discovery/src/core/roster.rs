@@ -48,7 +48,7 @@ type Records = BTreeMap<RecordHash, SignedRecord>;
 #[derive(Debug, Clone)]
 pub struct Roster(Arc<Inner>);
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Inner {
     origin: Origin,
     /// Includes the founding record.
@@ -129,7 +129,32 @@ impl Roster {
     pub(crate) fn merge(&mut self, records: Vec<SignedRecord>, now: u64) -> bool {
         let is_new = |it: &SignedRecord| !self.0.records.contains_key(&it.hash());
         let new: Records = records.into_iter().filter(is_new).map(|it| (it.hash(), it)).collect();
-        !new.is_empty() && self.rebuild(new, self.0.shelf.clone(), now)
+        if new.is_empty() {
+            return false;
+        }
+        let Some(extended) = self.with_newcomers(&new, now) else {
+            return self.rebuild(new, self.0.shelf.clone(), now);
+        };
+        *self = extended;
+        true
+    }
+
+    /// Returns the result of [`Self::rebuild`] without evaluating the old records again, if all `new`
+    /// ones are joins of [newcomers](State::add_newcomer). Nearly all are while a fleet starts.
+    fn with_newcomers(&self, new: &Records, now: u64) -> Option<Self> {
+        let Inner { state, stable, .. } = &*self.0;
+        if !stable.contains(&now) || !new.values().all(|it| state.is_newcomer(it)) {
+            return None;
+        }
+        let mut inner = Inner::clone(&self.0);
+        for (hash, record) in new {
+            inner.state = inner.state.add_newcomer(record)?;
+            inner.records.insert(*hash, record.clone());
+        }
+        inner.digest = Summary::digest_records(inner.records.keys());
+        inner.stable = state::overlap(stable, &inner.state.valid);
+        // Otherwise the retention may drop a record.
+        Some(Self(Arc::new(inner))).filter(|it| it.0.stable.contains(&now) && !it.is_full())
     }
 
     /// Drops expired records, and restores the records that a wrong clock had dropped.
@@ -235,7 +260,7 @@ impl Roster {
     /// Returns the name by which access rules may denote a member: its name, unless it has chosen
     /// one that reads as another node's id, or that an open invitation holds for another machine.
     pub fn unambiguous_name(&self, node: &PublicKey, now: u64) -> Option<&str> {
-        let member = self.member(node, now).filter(|_| !self.0.state.lookalikes.contains(node));
+        let member = self.member(node, now).filter(|_| !self.0.state.is_lookalike(node));
         let held_until = self.0.state.held_names.get(node);
         member?.name.as_deref().filter(|_| held_until.is_none_or(|expires| now > *expires))
     }

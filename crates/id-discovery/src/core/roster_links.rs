@@ -32,7 +32,7 @@ const MAX_QUEUED: usize = 4 * MAX_RECORDS;
 const BATCH_BURST: u32 = 3;
 /// The gap between further batches grows by this much for each [`RECORDS_PER_GAP`], up to
 /// [`MAX_GAPS`] times. Origin: about the batches of the announcements in a surge. Each batch costs
-/// a packet on every link, and its receiver an evaluation of the whole roster.
+/// a packet on every link, and its receiver a copy and a save of the whole roster.
 const BATCH_GAP: Duration = Duration::from_millis(500);
 const RECORDS_PER_GAP: u32 = 12;
 const MAX_GAPS: u32 = 4;

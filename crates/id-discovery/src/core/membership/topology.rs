@@ -147,7 +147,8 @@ impl Membership {
     /// Removes the peers that announce a name which the roster reserves for another.
     pub(crate) fn reserve_names(&mut self, names: ReservedNames, now: Now) {
         let entries = self.table.iter().map(|entry| &entry.announcement);
-        let impostors = entries.filter(|it| !names.permits(&it.node_id, it.name.as_deref()));
+        let new = names.since(&self.names);
+        let impostors = entries.filter(|it| !new.permits(&it.node_id, it.name.as_deref()));
         let impostors: Vec<_> = impostors.map(|it| it.node_id).collect();
         impostors.into_iter().for_each(|peer| self.remove(peer, Removal::Denied, now));
         self.presence.members = names.clone();

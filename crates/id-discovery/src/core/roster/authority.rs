@@ -21,7 +21,7 @@ use super::Records;
 const MAX_CASCADES: usize = 1024;
 
 /// The operators of a roster.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Authority {
     /// The current operators, the most senior first.
     pub(super) operators: Vec<PublicKey>,

@@ -62,8 +62,9 @@ impl Roster {
     /// Returns the joins of `node` by reusable invitations, the newest first, and then its dropped ones.
     pub(crate) fn leases_of(&self, node: &PublicKey) -> Vec<&SignedRecord> {
         let used: Vec<_> = self.reusable().filter(|(_, it)| it.users.contains(node)).collect();
+        // This runs for each change of the roster. Keys compare in constant time, which is slow.
         let is_held = |record: &&SignedRecord| {
-            record.author == *node
+            record.author.as_bytes() == node.as_bytes()
                 && used.iter().any(|(key, _)| invitation_in(&record.action) == Some(**key))
         };
         let records = (!used.is_empty()).then(|| self.records()).into_iter().flatten();

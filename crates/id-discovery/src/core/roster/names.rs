@@ -22,7 +22,7 @@ pub fn name_key(name: &str) -> String {
 /// The owner of each reserved name, and the members that never expire. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ReservedNames {
-    owners: Arc<BTreeMap<String, PublicKey>>,
+    owners: Arc<BTreeMap<Arc<str>, PublicKey>>,
     permanent: Arc<BTreeSet<PublicKey>>,
 }
 
@@ -36,7 +36,24 @@ impl ReservedNames {
     }
 
     pub(crate) fn owner(&self, name: &str) -> Option<&PublicKey> {
-        (!self.owners.is_empty()).then(|| self.owners.get(&name_key(name))).flatten()
+        (!self.owners.is_empty()).then(|| self.owners.get(name_key(name).as_str())).flatten()
+    }
+
+    /// Reserves `name` for `node`, unless another node has it. Returns whether `node` has it now.
+    pub(super) fn reserve(&mut self, name: &str, node: PublicKey) -> bool {
+        *Arc::make_mut(&mut self.owners).entry(name_key(name).into()).or_insert(node) == node
+    }
+
+    /// Returns the reservations that `earlier` lacks.
+    pub(crate) fn since(&self, earlier: &Self) -> Self {
+        let mut earlier = earlier.owners.iter().peekable();
+        // Both maps are sorted. Keys compare in constant time, which is slow.
+        let new = self.owners.iter().filter(|(name, owner)| {
+            while earlier.next_if(|it| it.0 < name).is_some() {}
+            earlier.next_if(|it| it.0 == *name).is_none_or(|it| it.1.as_bytes() != owner.as_bytes())
+        });
+        let owners = new.map(|(name, owner)| (name.clone(), *owner)).collect();
+        Self { owners: Arc::new(owners), ..Self::default() }
     }
 
     /// Returns whether `node` may announce `name`.
@@ -60,7 +77,8 @@ pub(super) struct Claim {
 pub(super) fn assign(mut claims: Vec<Claim>) -> (Vec<(PublicKey, String)>, ReservedNames) {
     claims.sort();
     let mut owners = BTreeMap::new();
-    let mut take = |claim: &Claim| *owners.entry(name_key(&claim.name)).or_insert(claim.node);
+    let mut take =
+        |claim: &Claim| *owners.entry(name_key(&claim.name).into()).or_insert(claim.node);
     let (mut won, lost): (Vec<_>, Vec<_>) = claims.into_iter().partition(|it| take(it) == it.node);
     let renamed = lost.into_iter().map(|it| Claim { name: with_id(&it.name, &it.node), ..it });
     won.extend(renamed.filter(|it| take(it) == it.node));

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::Range,
+    ops::{Range, RangeInclusive},
     sync::LazyLock,
 };
 
@@ -151,21 +151,23 @@ impl Invite {
 }
 
 /// The meaning of a set of records. It does not depend on the time.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) authority: Authority,
     pub(super) members: BTreeMap<PublicKey, Member>,
     pub(super) former: BTreeMap<PublicKey, Former>,
     pub(super) invitations: BTreeMap<PublicKey, Invite>,
     pub(super) revoked: BTreeSet<PublicKey>,
+    /// The keys of the revocations that do not count.
+    void_revocations: BTreeSet<PublicKey>,
     pub(super) disputed: BTreeMap<PublicKey, SignedRecord>,
     pub(super) names: ReservedNames,
     /// The single-use invitations of the members that an operator has renamed or confirmed since.
     pub(super) first_invitations: BTreeMap<PublicKey, PublicKey>,
     /// The Unix time at which each invited member has joined, by its own clock.
     pub(super) joined_at: BTreeMap<PublicKey, u64>,
-    /// The members that have chosen the start of another node's id as their name.
-    pub(super) lookalikes: BTreeSet<PublicKey>,
+    /// The members that have chosen a name which reads as the start of an id.
+    hex_named: BTreeSet<PublicKey>,
     /// The members that have chosen the name of an unused invitation, each with the Unix time at which
     /// that expires. They keep the name, because earlier releases assign it to them too.
     pub(super) held_names: BTreeMap<PublicKey, u64>,
@@ -184,11 +186,12 @@ impl State {
             former: BTreeMap::new(),
             invitations: BTreeMap::new(),
             revoked: BTreeSet::new(),
+            void_revocations: BTreeSet::new(),
             disputed: BTreeMap::new(),
             names: ReservedNames::default(),
             first_invitations: BTreeMap::new(),
             joined_at: BTreeMap::new(),
-            lookalikes: BTreeSet::new(),
+            hex_named: BTreeSet::new(),
             held_names: BTreeMap::new(),
             exclusions: BTreeSet::new(),
             reusable: Vec::new(),
@@ -208,7 +211,8 @@ impl State {
         state.remove_revoked();
         state.assign_names(&self_named);
         state.find_held_names(&self_named);
-        state.lookalikes = self_named.into_iter().filter(|it| state.is_lookalike(it)).collect();
+        state.hex_named =
+            self_named.into_iter().filter(|it| state.ids_like(it).is_some()).collect();
         by_time.iter().for_each(|it| state.add_dispute(it));
         state.exclusions = state.exclusions();
         let reusable = state.invitations.iter().filter(|(_, it)| it.lease_secs.is_some());
@@ -216,6 +220,34 @@ impl State {
         let valid = by_time.iter().filter_map(|it| retention::validity(it, &state));
         state.valid = valid.fold(0..u64::MAX, |all, it| overlap(&all, &it));
         state
+    }
+
+    /// Returns whether `record` is the join of a node that no record admits or revokes, by a reusable
+    /// invitation that already has users.
+    pub(super) fn is_newcomer(&self, record: &SignedRecord) -> bool {
+        let RecordAction::Join { voucher, .. } = &record.action else { return false };
+        let (node, invite) = (&record.author, self.invitations.get(&voucher.invitation()));
+        invite.is_some_and(|it| it.lease_secs.is_some() && !it.users.is_empty())
+            && !self.members.contains_key(node)
+            && !self.former.contains_key(node)
+            && !self.revoked.contains(node)
+            && !self.void_revocations.contains(node)
+    }
+
+    /// Applies the steps of [`Self::of`] to one more join. Returns `None` unless it admits a
+    /// [newcomer](Self::is_newcomer) under a free name, for only then is its order irrelevant.
+    pub(super) fn add_newcomer(mut self, record: &SignedRecord) -> Option<Self> {
+        if !self.is_newcomer(record) {
+            return None;
+        }
+        self.add_revocation_or_use(record);
+        let node = self.add_invited(record)?;
+        if self.members[&node].name.as_ref().is_some_and(|name| !self.names.reserve(name, node)) {
+            return None;
+        }
+        self.find_held_names(&[node].into());
+        self.valid = overlap(&self.valid, &retention::validity(record, &self)?);
+        Some(self)
     }
 
     /// Records an invitation. The first record of a key that counts defines it.
@@ -255,6 +287,7 @@ impl State {
                         .for_each(|it| it.is_closing = true);
                 }
             }
+            RecordAction::Revoke { key, .. } => _ = self.void_revocations.insert(*key),
             RecordAction::Join { voucher, .. } => {
                 if let Some(invite) = self.invitations.get_mut(&voucher.invitation()) {
                     invite.users.insert(record.author);
@@ -349,9 +382,14 @@ impl State {
         }
     }
 
-    fn is_lookalike(&self, node: &PublicKey) -> bool {
-        let name = self.members.get(node).and_then(|it| it.name.as_deref());
-        name.and_then(names::ids_starting_with).is_some_and(|ids| {
+    /// Returns the ids that start with a member's name.
+    fn ids_like(&self, node: &PublicKey) -> Option<RangeInclusive<[u8; 32]>> {
+        names::ids_starting_with(self.members.get(node)?.name.as_deref()?)
+    }
+
+    /// Returns whether a member has chosen the start of another node's id as its name.
+    pub(super) fn is_lookalike(&self, node: &PublicKey) -> bool {
+        self.hex_named.get(node).and_then(|it| self.ids_like(it)).is_some_and(|ids| {
             let members = self.members.range::<[u8; 32], _>(ids.clone()).map(|(id, _)| id);
             let former = self.former.range::<[u8; 32], _>(ids).map(|(id, _)| id);
             members.chain(former).any(|id| id != node)

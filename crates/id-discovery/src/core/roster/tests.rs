@@ -1,4 +1,5 @@
 mod age;
+mod newcomers;
 
 use id_proto::roster::{RosterChange, Voucher};
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};

@@ -72,6 +72,8 @@ impl Snapshot {
 pub(super) struct Storage {
     dir: Option<Arc<DataDir>>,
     roster: Option<Digest>,
+    /// `None` until this run has saved it.
+    admission: Option<Admission>,
     kept: KeptKeyring,
 }
 
@@ -81,7 +83,7 @@ impl Storage {
         roster: Option<&Roster>,
         kept: KeptKeyring,
     ) -> Self {
-        Self { dir, roster: roster.map(Roster::digest), kept }
+        Self { dir, roster: roster.map(Roster::digest), admission: None, kept }
     }
 
     /// Writes the state, and marks the directory if a revocation is missing from it afterwards.
@@ -112,6 +114,10 @@ impl Storage {
             }
         }
         dir.save_network(&snapshot.used)?;
-        snapshot.admission.iter().try_for_each(|it| dir.save_admission(it))
+        if snapshot.admission != self.admission {
+            snapshot.admission.iter().try_for_each(|it| dir.save_admission(it))?;
+            self.admission.clone_from(&snapshot.admission);
+        }
+        Ok(())
     }
 }
