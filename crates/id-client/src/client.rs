@@ -208,7 +208,8 @@ impl Client {
             let (first, others) =
                 (session.list_peers(max_entries), session.of_other_secrets(me, &network));
             let pages = merged_tables::tables(first.boxed(), others, max_entries);
-            let pages = pages.map_ok(check).try_buffered(n_threads);
+            // `try_buffered` would yield an error ahead of the pages that are being verified.
+            let pages = pages.map_ok(check).map(|page| async { page?.await }).buffered(n_threads);
             require_valid_entry(pages)
                 .and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok))
         });

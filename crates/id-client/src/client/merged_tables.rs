@@ -47,7 +47,9 @@ impl Tables {
                     self.tables.pop();
                     self.refused = Some(error);
                 }
-                Some(Err(error)) => return Some((Err(error), self)),
+                Some(Err(error)) => {
+                    return Some((Err(error), Self { tables: Vec::new(), refused: None, ..self }));
+                }
                 None => drop(self.tables.pop()),
             }
         }
