@@ -104,11 +104,11 @@ impl Network {
     }
 
     /// Adds the tags of earlier secrets, which old tickets and the announcements of departed peers
-    /// still carry.
+    /// still carry. Pass the oldest first; they count as older than the known ones.
     pub fn formerly(mut self, tags: impl IntoIterator<Item = NetworkTag>) -> Self {
         let known = self.tags();
         let more = tags.into_iter().filter(|tag| !known.contains(tag));
-        self.former = self.former.iter().copied().chain(more).collect();
+        self.former = more.chain(self.former.iter().copied()).collect();
         self
     }
 
@@ -116,6 +116,11 @@ impl Network {
     /// only one of them.
     pub fn accepted(&self) -> &[Self] {
         &self.accepted
+    }
+
+    /// Returns the tags of the former secrets, oldest first.
+    pub fn former(&self) -> &[NetworkTag] {
+        &self.former
     }
 
     /// Returns the tags of the current, accepted and former secrets, in this order.
@@ -253,6 +258,13 @@ mod tests {
         assert!(!network.admits(&other, &server, Some(&proof)));
         assert!(!network.admits(&client, &other, Some(&proof)));
         assert!(!network.admits(&client, &server, None));
+    }
+
+    #[test]
+    fn history_precedes_the_removed_secrets_of_a_keyring() {
+        let history = [1, 2, 3, 4].map(|n| NetworkTag([n; 16]));
+        let of_keyring = Network { former: history[2..].into(), ..Network::public() };
+        assert_eq!(of_keyring.formerly(history).former(), history);
     }
 
     #[test]
