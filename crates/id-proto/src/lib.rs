@@ -24,6 +24,8 @@ mod explain;
 mod host;
 mod items;
 mod keyring;
+#[cfg(feature = "service")]
+mod list_all;
 mod message;
 mod mode;
 #[cfg(feature = "service")]
@@ -70,6 +72,8 @@ pub use explain::{
 pub use host::HostPort;
 pub use iroh_base;
 pub use keyring::{Exclusion, Keyring, KeyringSecret, SecretChange, SecretState, SignedKeyring};
+#[cfg(feature = "service")]
+pub use list_all::ListAllPeersRequest;
 pub use message::GossipMessage;
 pub use mode::{FileMode, NamedFile};
 #[cfg(feature = "service")]

@@ -65,6 +65,9 @@ pub const MAX_TAGS_WAIT: Duration = Duration::from_secs(2);
 /// Most ranges in one `Reconcile` request. Origin: their summaries fit into one page.
 pub const MAX_RANGES: usize = 256;
 
+/// Most network tags in one `ListAllPeers` request. Origin: twice [`MAX_SECRETS`].
+pub const MAX_FORMER_TAGS: usize = 16;
+
 /// Most addresses in an announcement. Origin: a home relay and seven interfaces, a guess.
 pub const MAX_ADDRS: usize = 8;
 

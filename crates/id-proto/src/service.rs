@@ -14,6 +14,7 @@ use crate::{
     items::Items,
     keyring::SecretChange,
     limits::{MAX_KEYRING_LEN, MAX_REQUEST_LEN},
+    list_all::ListAllPeersRequest,
     names::{
         CopyRequest, DeleteRequest, FindRequest, GetRequest, ListRequest, PutRequest, RenameRequest,
     },
@@ -136,6 +137,9 @@ service! {
         /// Requests the kind and round-trip time of the server's paths, in pages of
         /// [`PeerRoute`](crate::PeerRoute)s. Only for callers on the server's machine.
         Routes(RoutesRequest) => mpsc,
+        /// Requests the peer table like `ListPeers`, with the peers that the server lists only under
+        /// the removed secrets that the request names.
+        ListAllPeers(ListAllPeersRequest) => mpsc,
     }
 }
 

@@ -10,7 +10,7 @@ pub const META_ALPN: &[u8] = b"id/meta/1";
 ///
 /// The releases at commits 9d15a8b and a7b9fe7 support versions 1 to 4, and ec6c41b versions 1 to
 /// 6. All three report the program version 0.1.0. Release 0.1.1 adds versions 7 to 10,
-/// 0.1.2 version 11, and 0.1.5 version 12.
+/// 0.1.2 version 11, and 0.1.5 versions 12 and 13.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ProtocolVersion {
@@ -38,6 +38,8 @@ pub enum ProtocolVersion {
     V11 = 11,
     /// Adds `Routes`.
     V12 = 12,
+    /// Adds `ListAllPeers`.
+    V13 = 13,
 }
 
 impl ProtocolVersion {
@@ -55,6 +57,7 @@ impl ProtocolVersion {
         Self::V10,
         Self::V11,
         Self::V12,
+        Self::V13,
     ];
 
     /// Returns the number used in the response to `Whoami`.
@@ -119,6 +122,7 @@ pub const REGISTRY: &[WireEnum] = &[
             "Reconcile",
             "Paths",
             "Routes",
+            "ListAllPeers",
         ],
     },
     WireEnum {

@@ -388,7 +388,7 @@ pub(crate) struct TicketPeer {
 
 /// Deserializes a list, keeping at most [`MAX_LIST_LEN`] + 1 items so that overflow is detectable.
 /// Serde's default would allocate by the claimed length: up to 1 MiB for 64 KiB of input.
-fn bounded_list<'de, D, T>(from: D) -> Result<Vec<T>, D::Error>
+pub(crate) fn bounded_list<'de, D, T>(from: D) -> Result<Vec<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de>,

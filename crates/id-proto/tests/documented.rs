@@ -269,6 +269,7 @@ fn limits_table() -> String {
         ("MAX_REQUESTED_SETS", limits::MAX_REQUESTED_SETS.to_string()),
         ("MAX_TAGS_WAIT", seconds(limits::MAX_TAGS_WAIT)),
         ("MAX_RANGES", limits::MAX_RANGES.to_string()),
+        ("MAX_FORMER_TAGS", limits::MAX_FORMER_TAGS.to_string()),
         ("MAX_ADDRS", limits::MAX_ADDRS.to_string()),
         ("MAX_ADDR_LEN", limits::MAX_ADDR_LEN.to_string()),
         ("INTERVAL_SECS", format!("{} to {}", interval.start(), interval.end())),

@@ -2,6 +2,8 @@
 //! values.
 #![cfg(feature = "service")]
 
+#[path = "golden/list_all.rs"]
+mod list_all;
 #[path = "golden/paths.rs"]
 mod paths;
 #[path = "golden/reconcile.rs"]
@@ -554,7 +556,9 @@ const CASES: &[Case] = &[
 ];
 
 fn cases() -> impl Iterator<Item = &'static Case> {
-    CASES.iter().chain(roster::CASES).chain(tags::CASES).chain(reconcile::CASES).chain(paths::CASES)
+    [CASES, roster::CASES, tags::CASES, reconcile::CASES, paths::CASES, list_all::CASES]
+        .into_iter()
+        .flatten()
 }
 
 #[test]
@@ -625,7 +629,7 @@ fn rpc_request_has_same_bytes_as_released_enums() {
         assert_eq!((meta, later), expected);
         numbers.insert(number);
     }
-    assert!(numbers.into_iter().eq(0..25));
+    assert!(numbers.into_iter().eq(0..26));
 }
 
 #[test]

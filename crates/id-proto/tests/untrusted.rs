@@ -123,6 +123,7 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_RECONCILE,
             &vectors::REQUEST_PATHS,
             &vectors::REQUEST_ROUTES,
+            &vectors::REQUEST_LIST_ALL_PEERS,
         ],
     },
     Decoder {

@@ -350,6 +350,13 @@ fn last_release_rejects_reconcile() {
 }
 
 #[test]
+fn earlier_releases_reject_list_all_peers_by_number() {
+    let request = vectors::REQUEST_LIST_ALL_PEERS.bytes();
+    assert!(postcard::from_bytes::<released::Request>(&request).is_err());
+    assert_unknown(MetaRequest::decode(&request), 25);
+}
+
+#[test]
 fn unknown_sync_items_leave_response_readable() {
     let future = sign(b"id-roster-v1:", &[1, 2, 3]);
     let (record, keyring) = (encode(&(1u32, &future)), encode(&(2u32, &future, true)));

@@ -3,6 +3,7 @@
 //! They were computed by a program in another language, without this crate. Never edit them: a new
 //! encoding is a new version, with its own vector.
 
+mod list_all;
 mod paths;
 mod reconcile;
 mod roster;
@@ -11,7 +12,7 @@ mod tags;
 use Part::{Field, Variant, Whole};
 use data_encoding::HEXLOWER;
 
-pub(crate) use self::{paths::*, reconcile::*, roster::*, tags::*};
+pub(crate) use self::{list_all::*, paths::*, reconcile::*, roster::*, tags::*};
 
 /// One example of a wire type.
 #[derive(Debug)]
@@ -180,6 +181,7 @@ pub(crate) static ALL: &[&Vector] = &[
     &PEER_PATH,
     &REQUEST_ROUTES,
     &PEER_ROUTE,
+    &REQUEST_LIST_ALL_PEERS,
 ];
 
 /// The example networks.

@@ -1,0 +1,76 @@
+//! The request `ListAllPeers`.
+
+use serde::{Deserialize, Deserializer, Serialize, de::Error};
+
+use crate::{
+    limits::MAX_FORMER_TAGS,
+    network::{MembershipProof, NetworkTag},
+    wire,
+};
+
+/// A request for the peer table, with the peers that have not yet followed a change of the secret.
+///
+/// Their announcements carry the tag of a removed secret, so the caller names the tags that it
+/// accepts. A request with more than [`MAX_FORMER_TAGS`] does not decode.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListAllPeersRequest {
+    /// Proof of membership; needed on a private network.
+    pub proof: Option<MembershipProof>,
+    /// The maximum number of entries to return.
+    pub max_entries: u32,
+    #[serde(deserialize_with = "bounded_tags")]
+    former: Vec<[u8; 16]>,
+}
+
+impl ListAllPeersRequest {
+    /// Creates a request with the last [`MAX_FORMER_TAGS`] of `former`, which lists the oldest
+    /// first.
+    pub fn new(
+        proof: Option<MembershipProof>,
+        max_entries: u32,
+        former: impl IntoIterator<Item = NetworkTag>,
+    ) -> Self {
+        let mut former: Vec<_> = former.into_iter().map(|tag| tag.0).collect();
+        former.drain(..former.len().saturating_sub(MAX_FORMER_TAGS));
+        Self { proof, max_entries, former }
+    }
+
+    /// Returns the tags of the removed secrets whose announcements the caller accepts.
+    pub fn former(&self) -> Vec<NetworkTag> {
+        self.former.iter().copied().map(NetworkTag).collect()
+    }
+}
+
+fn bounded_tags<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<[u8; 16]>, D::Error> {
+    let tags = wire::bounded_list(from)?;
+    if tags.len() > MAX_FORMER_TAGS {
+        return Err(D::Error::custom("too many network tags"));
+    }
+    Ok(tags)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{DecodeError, RpcRequest};
+
+    #[test]
+    fn request_keeps_the_newest_tags() {
+        let tags: Vec<_> = (0..20).map(|n| NetworkTag([n; 16])).collect();
+        for (given, kept) in [(0, 0..0), (16, 0..16), (20, 4..20)] {
+            let request = ListAllPeersRequest::new(Some([1; 32]), u32::MAX, tags[..given].to_vec());
+            assert_eq!(request.former(), tags[kept]);
+            let request = RpcRequest::ListAllPeers(request);
+            assert_eq!(request.proof(), Some(&[1; 32]));
+            assert_eq!(RpcRequest::decode(&request.encode()), Ok(request));
+        }
+    }
+
+    #[test]
+    fn request_with_too_many_tags_is_malformed() {
+        let former = vec![[7; 16]; MAX_FORMER_TAGS + 1];
+        let request = ListAllPeersRequest { proof: None, max_entries: 1, former };
+        let decoded = RpcRequest::decode(&RpcRequest::ListAllPeers(request).encode());
+        assert!(matches!(decoded, Err(DecodeError::Malformed(_))), "{decoded:?}");
+    }
+}
