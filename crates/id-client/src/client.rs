@@ -5,6 +5,7 @@ mod dial;
 mod failure;
 mod irpc_connection;
 mod keyring;
+mod listing;
 mod merged_tables;
 pub(crate) mod names;
 mod paths;
@@ -32,7 +33,7 @@ pub use keyring::ToldKeyring;
 pub use response::Whoami;
 pub use session::Session;
 
-use self::{dial::Sent, session::list_request};
+use self::dial::Sent;
 use crate::{
     clock,
     crawl::RejectReason,
@@ -160,6 +161,9 @@ impl Client {
     /// A table that is still filling ends in [`FailKind::Busy`]. That of an isolated node is short
     /// without an error: [`Target::peers`](crate::Target::peers) checks for both.
     ///
+    /// If the client's network has [former secrets](Network::former), the table includes the peers
+    /// that still use one of them, unless `peer` predates protocol version 13.
+    ///
     /// The entries have all their tags, unless `peer` [lacks them](SignedAnnouncement::missing_tags).
     pub fn list_peers(
         &self,
@@ -205,9 +209,11 @@ impl Client {
         };
         let (me, network) = (self.endpoint.id(), self.network.clone());
         let pages = session.map_ok(move |session| {
-            let (first, others) =
-                (session.list_peers(max_entries), session.of_other_secrets(me, &network));
-            let pages = merged_tables::tables(first.boxed(), others, max_entries);
+            let request = listing::request(&network, session.proof, max_entries);
+            let first = session.request_pages(request, max_entries);
+            let first = listing::with_fallback(first, &network, &session, max_entries);
+            let others = session.of_other_secrets(me, &network);
+            let pages = merged_tables::tables(first, others, max_entries);
             // `try_buffered` would yield an error ahead of the pages that are being verified.
             let pages = pages.map_ok(check).map(|page| async { page?.await }).buffered(n_threads);
             require_valid_entry(pages)
@@ -234,7 +240,9 @@ impl Transport for Client {
         peer: EndpointAddr,
         max_entries: u32,
     ) -> BoxStream<'static, Result<Reply, AskError>> {
-        let sent = self.clone().dial_and_send(peer, move |proof| list_request(proof, max_entries));
+        let network = self.network.clone();
+        let request = move |proof| listing::request(&network, proof, max_entries);
+        let sent = self.clone().dial_and_send(peer, request);
         let (sent, me) = (with_deadline(self.timeout, sent), self.endpoint.id());
         let (network, endpoint) = (self.network.clone(), self.endpoint.clone());
         let replies = async move {
@@ -243,8 +251,9 @@ impl Transport for Client {
             let reached = [Reply::Connected(session.route()), Reply::Paths(paths)];
             let (others, reader) = (session.of_other_secrets(me, &network), session.clone());
             let pages = async move { Ok(reader.read_peer_pages(response?, max_entries)) };
-            let pages =
-                merged_tables::tables(pages.try_flatten_stream().boxed(), others, max_entries);
+            let first = pages.try_flatten_stream();
+            let first = listing::with_fallback(first, &network, &session, max_entries);
+            let pages = merged_tables::tables(first, others, max_entries);
             Ok(stream::iter(reached).map(Ok).chain(pages.map_ok(Reply::Page)))
         };
         replies.try_flatten_stream().boxed()

@@ -171,7 +171,7 @@ impl Session {
         self.request_pages(RpcRequest::Reconcile(request), max_items)
     }
 
-    fn request_pages(
+    pub(super) fn request_pages(
         &self,
         request: RpcRequest,
         max_entries: u32,

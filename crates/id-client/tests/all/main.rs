@@ -4,6 +4,7 @@
 //! build.
 
 mod dialled;
+mod former_secrets;
 mod names;
 mod real;
 mod rotation;
