@@ -95,9 +95,8 @@ impl Client {
         Self { timeout, ..self }
     }
 
-    /// Returns whether a listing merges the tables of several secrets.
-    pub(crate) fn has_other_secrets(&self) -> bool {
-        !self.network.accepted().is_empty()
+    pub(crate) fn network(&self) -> &Network {
+        &self.network
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {

@@ -5,7 +5,7 @@
 use std::{fmt, pin::pin, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use id_proto::{NetworkTag, SignedAnnouncement, StatusReport, iroh_base::EndpointAddr};
+use id_proto::{Network, NetworkTag, SignedAnnouncement, StatusReport, iroh_base::EndpointAddr};
 use serde::{Serialize, Serializer, ser::SerializeStruct};
 
 use crate::{
@@ -134,10 +134,19 @@ impl Verdict {
         }
     }
 
-    fn of_status(status: StatusReport, has_other_secrets: bool) -> Self {
-        let is_set = |name: &str| status.counters.iter().any(|it| it.0 == name && it.1 > 0);
-        let pending = match (is_set("joining"), is_set("under_other_secrets") && !has_other_secrets)
-        {
+    /// Judges the list that a client in `network` gets from a node with this `status`.
+    fn of_status(status: StatusReport, network: &Network) -> Self {
+        let count =
+            |name: &str| status.counters.iter().find(|it| it.0 == name).map_or(0, |it| it.1);
+        // `ListAllPeers` has these peers, or else ends in `Busy`. While there are any, the counter
+        // `joining` is set for the callers of `ListPeers`.
+        let n_included =
+            if network.former().is_empty() { 0 } else { count("under_removed_secrets") };
+        let is_joining = n_included == 0 && count("joining") > 0;
+        // A listing merges the tables of all accepted secrets.
+        let omits_peers =
+            network.accepted().is_empty() && count("under_other_secrets") > n_included;
+        let pending = match (is_joining, omits_peers) {
             (true, _) => Some("searching for peers"),
             (_, true) => Some("some of its peers use another secret"),
             _ => None,
@@ -287,10 +296,55 @@ async fn request_verdict(client: &Client, session: &Session) -> (Verdict, u64) {
     match session.status().await {
         Ok(status) => {
             let table_size = status.table_size;
-            (Verdict::of_status(status, client.has_other_secrets()), table_size)
+            (Verdict::of_status(status, client.network()), table_size)
         }
         // Another implementation may serve only its table.
         Err(error) if error.kind == FailKind::Unsupported => (Verdict::Complete, 0),
         Err(error) => (Verdict::Failed(error), 0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEARCHING: &str = "searching for peers";
+    const OTHER_SECRET: &str = "some of its peers use another secret";
+
+    /// Returns the cause of the doubt about a node in `state`, with these counters.
+    fn doubt(network: &Network, state: StandingState, counts: [u64; 3]) -> Option<String> {
+        let names = ["joining", "under_other_secrets", "under_removed_secrets"];
+        let status = StatusReport {
+            uptime_secs: 1,
+            table_size: 5,
+            neighbours: vec![],
+            isolated: false,
+            channels: state.because("its standing").into_channels().collect(),
+            counters: names.map(str::to_owned).into_iter().zip(counts).collect(),
+        };
+        Verdict::of_status(status, network).standing().map(|it| it.cause.to_string())
+    }
+
+    #[test]
+    fn removed_secrets_cause_no_doubt_only_with_former_tags() {
+        use StandingState::{Isolated, Joining, Member};
+        let network = |secret| Network::derive("topic", secret).unwrap();
+        let plain = network("new");
+        let informed = network("new").formerly([network("old").tag()]);
+        let merging = informed.clone().accepting(network("next"));
+        for (network, state, counts, expected) in [
+            (&informed, Member, [1, 2, 2], None),
+            (&informed, Member, [1, 1, 2], None),
+            (&informed, Member, [1, 3, 2], Some(OTHER_SECRET)),
+            (&informed, Joining, [1, 2, 2], Some("its standing")),
+            (&informed, Isolated, [1, 2, 2], Some("its standing")),
+            (&informed, Member, [1, 0, 0], Some(SEARCHING)),
+            (&informed, Member, [0, 2, 0], Some(OTHER_SECRET)),
+            (&merging, Member, [1, 3, 2], None),
+            (&plain, Member, [1, 2, 2], Some(SEARCHING)),
+            (&plain, Member, [0, 2, 2], Some(OTHER_SECRET)),
+        ] {
+            assert_eq!(doubt(network, state, counts).as_deref(), expected, "{state:?} {counts:?}");
+        }
     }
 }
