@@ -116,6 +116,8 @@ impl SecretSource {
         };
         let is_successor =
             current.topic() == network.topic() && current.is_private() && network.is_private();
-        is_successor.then(|| current.formerly(network.tags()))
+        let mut oldest_first = network.tags();
+        oldest_first.rotate_left(1 + network.accepted().len());
+        is_successor.then(|| current.formerly(oldest_first))
     }
 }
