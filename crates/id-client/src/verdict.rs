@@ -147,6 +147,9 @@ impl Verdict {
         let omits_peers =
             network.accepted().is_empty() && count("under_other_secrets") > n_included;
         let pending = match (is_joining, omits_peers) {
+            (true, _) if count("under_removed_secrets") > 0 => {
+                Some("the network is changing its secret")
+            }
             (true, _) => Some("searching for peers"),
             (_, true) => Some("some of its peers use another secret"),
             _ => None,

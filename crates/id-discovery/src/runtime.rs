@@ -1,9 +1,9 @@
 //! Layer 4: the tasks that feed the core and perform its outputs.
 //!
 //! A [`host::Host`] serves an endpoint. It carries one [`instance::Instance`] per network, whose
-//! [`actor::Actor`] owns the core. [`rotation::Rotation`] starts and stops instances while the
-//! network secret changes, and is what an application's handle wraps. The [`gate`] admits members to
-//! the application's protocols.
+//! [`actor::Actor`] owns the core. [`rotation::Rotation`] adds the network's secrets and roster to an
+//! instance, and is what an application's handle wraps. The [`gate`] admits members to the
+//! application's protocols.
 
 pub(crate) mod acceptor;
 pub(crate) mod actor;
@@ -23,5 +23,5 @@ pub(crate) use self::{
     error::{NobodyMet, NodeError},
     events::{EventSender, PeerEvents},
     host::{ClaimedHost, Host},
-    instance::{Change, Instance, StartOptions},
+    instance::{Instance, StartOptions},
 };

@@ -8,6 +8,7 @@
 //!   sends packets and acknowledgements, retransmits and times out, without congestion control,
 //!   multiple paths or iroh's keep-alive, which matters only for failure timeouts above 20 s.
 //! - **Handshakes** take 1.5 round trips, and longer under loss.
+//! - **Topics** have a link each. One that a proof brings takes no handshake, as on a shared connection.
 //! - **Probes and requests for tables and tags** read the peer's state directly after their handshake.
 //! - **Traffic** is the bytes of all link packets, plus a measured constant per handshake.
 //! - **Processing** takes no time, unless a node is starved (`processor`). Send queues and the rate
@@ -36,7 +37,7 @@ use std::{
 
 use id_client::FailKind;
 use id_proto::{
-    Network as NetworkKeys,
+    Network as NetworkKeys, NetworkTag,
     iroh_base::{PublicKey, SecretKey},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -67,6 +68,8 @@ enum SimEvent {
     Message { from: Id, link: u64, message: Message },
     /// A dial has succeeded or failed.
     Dialled { peer: Id, link: Option<u64> },
+    /// A link has opened on the connection of another topic.
+    Shared { peer: Id, link: u64 },
     /// A handshake without a response is retransmitted, for a link or else for a probe.
     Redial { peer: Id, is_link: bool, time_left: Duration },
     /// The peer has closed the link.
@@ -90,6 +93,7 @@ struct Scheduled {
     at: Duration,
     number: u64,
     to: Id,
+    topic: NetworkTag,
     // Boxed, since the heap moves its entries often.
     event: Box<SimEvent>,
 }
@@ -130,7 +134,10 @@ pub(super) struct Counts {
 }
 
 pub(super) struct Network {
+    /// The secret of nodes that start without their own.
     keys: NetworkKeys,
+    /// The topic of the current event, and of the events that it causes.
+    topic: NetworkTag,
     /// Whether nodes apply the rules of a private network, whatever the keys.
     is_private: bool,
     /// Whether the decisions of all nodes are printed.
@@ -168,6 +175,7 @@ impl Network {
         membership::decode_cache::turn_on();
         Self {
             keys: NetworkKeys::public(),
+            topic: NetworkKeys::public().tag(),
             is_private: true,
             is_traced: std::env::var_os("TRACE").is_some(),
             first_events: Vec::new(),
@@ -263,16 +271,22 @@ impl Network {
     fn schedule_at(&mut self, at: Duration, to: Id, event: SimEvent) {
         self.n_sent += 1;
         let event = Box::new(event);
-        self.queue.push(Reverse(Scheduled { at, number: self.n_sent, to, event }));
+        self.queue.push(Reverse(Scheduled {
+            at,
+            number: self.n_sent,
+            to,
+            topic: self.topic,
+            event,
+        }));
     }
 
     pub(super) fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         while self.queue.peek().is_some_and(|next| next.0.at <= end) {
-            let Some(Reverse(Scheduled { at, to, event, number })) = self.queue.pop() else {
+            let Some(Reverse(Scheduled { at, to, topic, event, number })) = self.queue.pop() else {
                 break;
             };
-            self.now = at;
+            (self.now, self.topic) = (at, topic);
             if number < self.first_events[to] {
                 continue;
             }
@@ -280,7 +294,9 @@ impl Network {
                 self.schedule_at(self.faults[to].runs_at(), to, *event);
             } else if self.nodes[to].is_alive {
                 self.charge(to, event.cost());
-                self.with(to, |node, world| node.on_event(*event, world));
+                self.with(to, |node, world| {
+                    node.in_topic(topic, world, |node, world| node.on_event(*event, world))
+                });
             }
         }
         self.now = end;
@@ -290,6 +306,7 @@ impl Network {
     fn with(&mut self, id: Id, act: impl FnOnce(&mut Node, &mut World<'_>)) {
         let placeholder = Node::placeholder(self.nodes[id].key, self.nodes[id].group);
         let mut node = std::mem::replace(&mut self.nodes[id], placeholder);
+        self.topic = node.tag().unwrap_or(self.topic);
         act(&mut node, &mut World { network: self, me: id });
         self.nodes[id] = node;
     }
@@ -426,7 +443,7 @@ impl World<'_> {
             return;
         }
         let after = self.handshake(peer, 3, timeout);
-        let Some(after) = after.filter(|_| self.network.nodes[peer].is_alive) else {
+        let Some(after) = after.filter(|_| self.serves(peer, self.network.topic)) else {
             return self.schedule(after.unwrap_or(timeout), SimEvent::Dialled { peer, link: None });
         };
         self.network.counts.connections += 1;
@@ -435,6 +452,20 @@ impl World<'_> {
         self.network.ends.push([End::new(at), End::new(at)]);
         self.schedule(after, SimEvent::Dialled { peer, link });
         self.network.schedule_at(at, peer, SimEvent::Dialled { peer: me, link });
+    }
+
+    /// Opens a link on the connection that another topic has to the peer.
+    fn share(&mut self, peer: Id) {
+        let (link, me, at) = (self.network.ends.len() as u64, self.me, self.now());
+        self.network.ends.push([End::new(at), End::new(at)]);
+        self.schedule(Duration::ZERO, SimEvent::Shared { peer, link });
+        self.network.schedule_at(at, peer, SimEvent::Shared { peer: me, link });
+    }
+
+    /// Returns whether the peer runs, and is in this topic.
+    fn serves(&self, peer: Id, topic: NetworkTag) -> bool {
+        let node = &self.network.nodes[peer];
+        node.is_alive && node.topics().contains(&topic)
     }
 
     /// Returns whether the peer is unreachable now, and the handshake is repeated later.
@@ -447,7 +478,8 @@ impl World<'_> {
         redials
     }
 
-    fn probe(&mut self, peer: Id, timeout: Duration) {
+    /// Dials the peer with each of `secrets` in turn, until it serves one.
+    fn probe(&mut self, peer: Id, secrets: &[NetworkTag], timeout: Duration) {
         if self.redials(peer, false, timeout) {
             return;
         }
@@ -455,13 +487,18 @@ impl World<'_> {
             return self
                 .schedule(timeout, SimEvent::Probed { peer, answer: Err(FailKind::Timeout) });
         };
-        self.network.counts.connections += 1;
-        self.network.counts.bytes += REQUEST_BYTES;
-        self.network.charge(peer, processor::HANDSHAKE_COST);
         let node = &self.network.nodes[peer];
-        let is_served = node.is_alive && node.members().admits(&self.key(self.me));
-        let answer = is_served.then(|| node.own_announcement()).ok_or(FailKind::NotMember);
-        self.schedule(after, SimEvent::Probed { peer, answer });
+        let is_served =
+            |tag: &NetworkTag| node.is_alive && node.members().admits_in(*tag, &self.key(self.me));
+        let n_tried = secrets.iter().position(is_served).map_or(secrets.len(), |at| at + 1);
+        let tag = secrets[n_tried - 1];
+        let answer = is_served(&tag).then(|| node.own_announcement(tag)).ok_or(FailKind::NotMember);
+        self.network.counts.connections += n_tried as u64;
+        self.network.counts.bytes += REQUEST_BYTES * n_tried as u64;
+        self.network.charge(peer, processor::HANDSHAKE_COST * n_tried as u32);
+        let before = std::mem::replace(&mut self.network.topic, tag);
+        self.schedule(after * n_tried as u32, SimEvent::Probed { peer, answer });
+        self.network.topic = before;
     }
 }
 

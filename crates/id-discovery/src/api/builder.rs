@@ -16,10 +16,11 @@ use super::{
 };
 use crate::{
     bootstrap::DhtBootstrap,
-    core::{AccessList, Role},
+    core::{AccessList, Role, overlay::Input},
     net::{HostConfig, hosts::MAX_SEEDS},
     runtime::{
-        Change, ClaimedHost, NodeConfig, NodeError,
+        ClaimedHost, NodeConfig, NodeError,
+        config::check_failure_timeout,
         rotation::{Launch, Prepared, SecretSettings, enrolment::Search},
     },
     store::data_dir::DataDir,
@@ -306,17 +307,20 @@ impl Builder {
     /// Unreachable bootstrap peers are not an error, unless an invitation to a roster has to be
     /// redeemed.
     pub async fn spawn(self) -> Result<Discovery, NodeError> {
-        let failure_timeout = Change::failure_timeout(self.failure_timeout)?;
-        let optional =
-            [self.remember_gone.map(Change::RememberGone), self.relays.clone().map(Change::Relays)];
+        let failure_timeout = check_failure_timeout(self.failure_timeout)?;
+        let (remember_gone, relays) = (self.remember_gone, self.relays.clone());
         let warns_of_hubs = self.warns_of_hubs;
         let mut node = self.prepare().await?.start().await?;
         if warns_of_hubs {
             node.warn_of_unused_hubs();
         }
-        for change in optional.into_iter().flatten().chain([failure_timeout]) {
-            node.apply(change).await;
+        if let Some(time) = remember_gone {
+            node.node().send(Input::RememberGone(time)).await;
         }
+        if let Some(relays) = relays {
+            node.node().set_relays(relays).await;
+        }
+        node.node().send(Input::FailureTimeout(failure_timeout)).await;
         Ok(Discovery(node))
     }
 

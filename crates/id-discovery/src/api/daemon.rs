@@ -12,7 +12,7 @@ use crate::{
     net::{Advertiser, HostConfig, Supervisor},
     rpc::{Responder, operator::ReloadEnd},
     runtime::{
-        NodeConfig, NodeError,
+        Command, NodeConfig, NodeError,
         acceptor::{Acceptor, Protocol},
         gate::Gate,
         rotation::{Launch, Reader, SecretSettings},
@@ -24,32 +24,32 @@ impl Discovery {
     /// Returns the latest snapshot of the membership.
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn view(&self) -> Arc<View> {
-        self.0.view()
+        self.0.node().view()
     }
 
     /// Returns a receiver of snapshots. It may skip intermediate ones, but never the latest.
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn watch(&self) -> watch::Receiver<Arc<View>> {
-        self.0.watch()
+        self.0.node().watch()
     }
 
     /// Sets the announced blob count of a node without a blob store. Cancel safe.
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub async fn set_blob_count(&self, count: u64) {
-        self.0.set_blob_count(count).await;
+        self.0.node().send(Command::SetBlobCount(count)).await;
     }
 
     /// Waits for the actor to process a command, as a watchdog check. Returns `false` if it has
     /// ended. Cancel safe.
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub async fn turn(&self) -> bool {
-        self.0.reader().turn().await
+        self.0.node().is_responsive().await
     }
 
     /// Records the result of a configuration reload, for `status`.
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn note_reload(&self, end: ReloadEnd) {
-        self.0.note_reload(end);
+        self.0.node().responder().reloads.note(end, self.0.host().clock.now().mono);
     }
 
     /// Replaces the invitation with which the node renews its lease, or becomes a member again.
@@ -92,13 +92,13 @@ impl Discovery {
     /// Returns the state from which requests are served.
     #[doc(hidden)]
     pub fn answerer(&self) -> Arc<Responder> {
-        self.0.reader().responder()
+        self.0.node().responder()
     }
 
     /// Returns a read-only handle that may outlive this one.
     #[doc(hidden)]
     pub fn reader(&self) -> Reader {
-        self.0.reader()
+        Reader::new(self.0.node().clone())
     }
 
     /// Returns the supervisor of the node's tasks.

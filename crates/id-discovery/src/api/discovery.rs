@@ -18,14 +18,16 @@ use super::{builder::Builder, find::find, invitation::Invitation, loss};
 use crate::{
     core::{
         AccessList, Peer, RegisterError, View,
+        membership::Event,
+        overlay::Input,
         standing::{Standing, StandingState},
     },
     gossip::{Audience, GossipError, GossipTopic},
     net::supervisor::TaskFailure,
     runtime::{
-        Change, NobodyMet, NodeError, PeerEvents,
+        NobodyMet, NodeError, PeerEvents,
         acceptor::Connections,
-        config::check_name,
+        config::{check_failure_timeout, check_name},
         error::NoMatch,
         gate::{ConnectMemberError, MembersOnly},
         instance,
@@ -183,7 +185,7 @@ impl Discovery {
     /// Returns the node's standing while it is joining or isolated, or has lost its membership.
     pub fn try_peers(&self) -> Result<impl Iterator<Item = Peer> + use<>, Standing> {
         let view = self.view();
-        let (doubt, peers) = (self.0.reader().responder().doubt(&view), self.peers_in(view));
+        let (doubt, peers) = (self.0.node().responder().doubt(&view), self.peers_in(view));
         let failure =
             self.supervisor().failure().map(|it| StandingState::Isolated.because(it.to_string()));
         failure.or(doubt).map_or(Ok(peers), Err)
@@ -298,12 +300,12 @@ impl Discovery {
     /// Removes a peer from [`Discovery::gone`] and returns whether it was listed. The peer can still
     /// rejoin. If cancelled, the peer may or may not have been removed.
     pub async fn forget(&self, peer: PublicKey) -> bool {
-        self.0.forget(peer).await
+        self.0.node().forget(peer).await
     }
 
     /// Sets how long [`Discovery::gone`] lists a peer. Cancel safe.
     pub async fn remember_gone(&self, time: Duration) {
-        self.0.apply(Change::RememberGone(time)).await;
+        self.0.node().send(Input::RememberGone(time)).await;
     }
 
     /// Changes the [failure timeout](Builder::failure_timeout). Cancel safe.
@@ -312,7 +314,7 @@ impl Discovery {
     ///
     /// Fails unless it is between one second and ten minutes. The previous value stays.
     pub async fn set_failure_timeout(&self, timeout: Duration) -> Result<(), NodeError> {
-        self.0.apply(Change::failure_timeout(timeout)?).await;
+        self.0.node().send(Input::FailureTimeout(check_failure_timeout(timeout)?)).await;
         Ok(())
     }
 
@@ -340,7 +342,7 @@ impl Discovery {
     /// A slow subscriber delays nothing: it receives [`PeerEvent::Missed`](crate::PeerEvent::Missed)
     /// in place of the events that were dropped.
     pub fn events(&self) -> PeerEvents {
-        self.0.events()
+        self.0.node().events()
     }
 
     /// Joins an application gossip topic through the peers that match `is_member`, typically by a
@@ -377,7 +379,7 @@ impl Discovery {
 
     /// Returns this node's standing, such as joining, member, isolated or revoked, with its cause.
     pub fn standing(&self) -> Standing {
-        self.0.reader().responder().standing()
+        self.0.node().responder().standing()
     }
 
     /// Returns this node's id.
@@ -395,14 +397,15 @@ impl Discovery {
         &self.0.first
     }
 
-    /// Returns the network of the secret in use, then the networks of other accepted secrets.
+    /// Returns the network of the secret in use, then the networks of other accepted secrets, and of
+    /// removed ones that the node still serves.
     pub fn networks(&self) -> Vec<Network> {
-        self.0.networks()
+        self.0.node().networks()
     }
 
     /// Subscribes to changes of [`Discovery::networks`], for example to store a new secret.
     pub fn watch_networks(&self) -> NetworkChanges {
-        self.0.watch_networks()
+        NetworkChanges::new(self.0.node().served.clone())
     }
 
     /// Returns whether the secret of `network` is or was accepted.
@@ -434,7 +437,7 @@ impl Discovery {
     /// Returns a ticket with this node's id and addresses, through which other nodes can join. It
     /// does not contain the network secret.
     pub fn ticket(&self) -> Ticket {
-        self.0.ticket()
+        self.0.node().ticket()
     }
 
     /// Changes the announced name. Cancel safe.
@@ -444,13 +447,13 @@ impl Discovery {
     /// Fails if the name is invalid. The previous name stays.
     pub async fn set_name(&self, name: Option<String>) -> Result<(), NodeError> {
         name.as_deref().map_or(Ok(()), check_name).map_err(NodeError::Name)?;
-        self.0.apply(Change::Name(name)).await;
+        self.0.node().set_name(name).await;
         Ok(())
     }
 
     /// Replaces the announced tags. Cancel safe.
     pub async fn set_tags(&self, tags: Tags) {
-        self.0.apply(Change::Tags(tags)).await;
+        self.0.node().send(Input::Tags(tags)).await;
     }
 
     /// Replaces the allow and deny lists.
@@ -458,7 +461,7 @@ impl Discovery {
     /// On return, peers that are no longer admitted are disconnected and removed from the table,
     /// bootstrap peers included. If cancelled, the change may or may not have been applied.
     pub async fn set_access(&self, list: AccessList) {
-        self.0.apply(Change::Access(list)).await;
+        self.0.node().perform(Event::AccessChanged(list.into()).into()).await;
     }
 
     /// Replaces the bootstrap peers, and starts joining through the new ones.
@@ -466,7 +469,7 @@ impl Discovery {
     /// Former bootstrap peers become ordinary peers. If cancelled, the change may or may not have
     /// been applied.
     pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
-        self.0.apply(Change::Bootstrap(peers)).await;
+        self.0.node().set_bootstrap(peers).await;
     }
 
     /// Replaces the [seeds](Builder::seeds), and resolves them in the background. Only the first 64
@@ -481,7 +484,7 @@ impl Discovery {
     /// Unresponsive peers are then dialled at all of these relays, and the endpoint switches within
     /// seconds when its home relay fails.
     pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
-        self.0.apply(Change::Relays(relays)).await;
+        self.0.node().set_relays(relays).await;
     }
 
     /// Notifies the network that this node is leaving, and stops discovery.

@@ -74,6 +74,7 @@ fn start(dht: Dht, resolver: Resolver, state: watch::Sender<String>) -> impl Fut
     let (clock, mut view) = (context.clock, context.view.clone());
     let records = Records::new(&context.network, context.endpoint.secret_key());
     let now = view.borrow_and_update().clone();
+    let now = now.under(context.network.tag(), |_| false).unwrap_or(now);
     let search = Search::new(records, context.role, now, clock.now().mono, rand::random());
     let search = search.counting(dht.counts().clone());
     // A BEP 5 announcement reveals the sender's IP address.
@@ -144,24 +145,28 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
         loop {
             let due = self.clock.instant(self.search.next_due());
             let event = tokio::select! {
-                changed = view.changed() => match changed {
-                    Ok(()) => Event::View(view.borrow_and_update().clone()),
-                    Err(_) => return,
-                },
-                event = next_poll_event(&mut self.queries) => event,
-                result = published(&mut self.publishing) => Event::Published(result),
-                result = published(&mut self.publishing_for_trackers) => {
-                    debug!(?result, "record for peers of distributed-topic-tracker");
-                    continue;
-                }
-                announced = published(&mut self.announcing) => {
-                    debug!(?announced, "record in an announced slot");
-                    continue;
-                }
-                Some(()) = self.resolving.next() => continue,
-                Some(event) = changes.next() => event,
-                () = sleep_until(due.into()) => Event::Tick,
-            };
+                            changed = view.changed() => match changed {
+                                // A record names neighbours, and its readers send them the topic id.
+            Ok(()) => match view.borrow_and_update().under(self.search.tag(), |_| false) {
+                                    Some(view) => Event::View(view),
+                                    None => continue,
+                                },
+                                Err(_) => return,
+                            },
+                            event = next_poll_event(&mut self.queries) => event,
+                            result = published(&mut self.publishing) => Event::Published(result),
+                            result = published(&mut self.publishing_for_trackers) => {
+                                debug!(?result, "record for peers of distributed-topic-tracker");
+                                continue;
+                            }
+                            announced = published(&mut self.announcing) => {
+                                debug!(?announced, "record in an announced slot");
+                                continue;
+                            }
+                            Some(()) = self.resolving.next() => continue,
+                            Some(event) = changes.next() => event,
+                            () = sleep_until(due.into()) => Event::Tick,
+                        };
             for effect in self.search.handle(event, self.clock.now()) {
                 self.perform(effect);
             }

@@ -7,16 +7,17 @@ use std::{
 };
 
 use id_proto::{
-    IdRange, PeerState, SignedAnnouncement, TagSet, Tags,
+    IdRange, MembershipProof, NetworkTag, TagSet, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
 use super::{
     PeerEvent,
-    failure_detector::{FailureTimeout, LinkCounters},
-    membership::{Effect, Event, Stats, SyncEnd, TableStatus, TagRequest, Tenure},
+    failure_detector::FailureTimeout,
+    keyring::Restrictions,
+    membership::{Effect, Event, Links, SyncEnd, TableStatus, TagRequest, TopicPlan},
     reconnect::Source,
-    roster::ReservedNames,
+    rotation::Follow,
     scale::MeshPolicy,
 };
 
@@ -25,8 +26,8 @@ use super::{
 pub(crate) enum Input<'a> {
     /// An event for the membership.
     Event(Event<'a>),
-    /// The counters of all neighbours, in response to [`Output::PollLinks`] with this time.
-    Links(Duration, Vec<(PublicKey, LinkCounters)>),
+    /// The counters of all neighbours in a topic, in response to [`Output::PollLinks`] with this time.
+    Links(Duration, Links),
     /// The digest of a neighbour's table.
     Digest(PublicKey, TableStatus),
     /// The connection to a neighbour has ended without a `Disconnect`.
@@ -41,27 +42,18 @@ pub(crate) enum Input<'a> {
     Configured(BTreeMap<PublicKey, EndpointAddr>),
     /// The responder of a sync has the same entries as this node in these ranges.
     Matching { by: PublicKey, ranges: Vec<IdRange> },
-    /// Broadcasts a new announcement.
-    Announce,
     /// Replaces this node's tags.
     Tags(Tags),
     /// A page of the response to the [`Output::RequestTags`] with this id.
     TagSets(u64, Vec<TagSet>),
     /// The [`Output::RequestTags`] with this id has ended.
     TagRequestEnded(u64, SyncEnd),
-    /// Sets this node's keyring version, and whether it is the first node to have it.
-    Keyring(Option<u64>, bool),
-    /// The network takes over from a large one with this many peers. It precedes all other inputs.
-    TakeOver(usize),
-    /// A neighbour in another of the node's networks is in this one too.
-    Link(PublicKey),
-    /// Sets whether the network's secret was removed.
-    Tenure(Tenure),
-    /// Replaces the names that the roster reserves.
-    ReservedNames(ReservedNames),
-    /// The peers of the network whose secret was replaced, with their states and the time since
-    /// each went; and that network's counters.
-    Inherited(Vec<(SignedAnnouncement, PeerState, Duration)>, Box<Stats>),
+    /// Replaces the limits that the roster or keyring puts on the topics.
+    Restrict(Box<Restrictions>),
+    /// Sets the secrets whose topics the node has to be in.
+    Follow(Follow),
+    /// A neighbour proves that it has the secret of another topic.
+    Proof(PublicKey, MembershipProof),
     /// Sets how long gone peers are remembered.
     RememberGone(Duration),
     /// The operator drops a gone peer.
@@ -102,26 +94,20 @@ pub(crate) enum Priority {
 /// An action for the driver to perform.
 #[derive(Debug)]
 pub(crate) enum Output {
-    /// An effect of the membership, other than [`Effect::Join`].
+    /// An effect of the membership, other than [`Effect::Join`] and [`Effect::Broadcast`].
     Effect(Effect),
-    /// Join the topic through this peer.
-    Join(PublicKey),
-    /// Send this peer a neighbour request.
-    RequestNeighbour(PublicKey, Priority),
+    /// An action in one topic. It is void if the node has left that topic.
+    In(NetworkTag, TopicOutput),
+    /// Be in exactly these topics from now on, the one in use first.
+    Topics(Vec<TopicPlan>),
     /// Close the connection to this neighbour: the peer or the link is dead.
     Disconnect(PublicKey),
-    /// Report the counters of all neighbours by [`Input::Links`], with this time. The report must
-    /// not overtake their messages.
+    /// Report the counters of the neighbours in each topic by [`Input::Links`], with this time. The
+    /// report must not overtake their messages.
     PollLinks(Duration),
     /// Push the next broadcast to all neighbours. The only eager one may be dead or slow, and a
     /// lazy one would request it a round trip later.
     GraftAll,
-    /// Apply this policy from now on.
-    MeshPolicy(MeshPolicy),
-    /// Send these neighbours a frame that they must acknowledge.
-    Ping(Vec<PublicKey>),
-    /// Send this neighbour the digest of the table.
-    SendDigest(PublicKey, TableStatus),
     /// Log that a neighbour has fallen silent or recovered.
     Silence { peer: PublicKey, is_silent: bool },
     /// Log that this node has not run for this long.
@@ -137,8 +123,32 @@ pub(crate) enum Output {
     ObservedAddrsChanged,
 }
 
+/// An action for the driver to perform in one topic.
+#[derive(Debug)]
+pub(crate) enum TopicOutput {
+    Broadcast(Vec<u8>),
+    /// Join the topic through this peer.
+    Join(PublicKey),
+    /// Send this peer a neighbour request.
+    RequestNeighbour(PublicKey, Priority),
+    /// Apply this policy from now on.
+    MeshPolicy(MeshPolicy),
+    /// Send these neighbours a frame that they must acknowledge.
+    Ping(Vec<PublicKey>),
+    /// Send this neighbour the digest of the topic's announcements.
+    SendDigest(PublicKey, TableStatus),
+    /// Send this neighbour the proof of another topic's secret.
+    Prove(PublicKey, MembershipProof),
+    /// Record that this peer has proved the topic's secret.
+    Proven(PublicKey),
+}
+
 impl Output {
     pub(crate) fn into_effect(self) -> Option<Effect> {
-        if let Self::Effect(effect) = self { Some(effect) } else { None }
+        match self {
+            Self::Effect(effect) => Some(effect),
+            Self::In(_, TopicOutput::Broadcast(message)) => Some(Effect::Broadcast(message)),
+            _ => None,
+        }
     }
 }

@@ -19,7 +19,7 @@ mod sharing;
 use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::{
-    Keyring, Network, NetworkTag, SecretState, SignedKeyring,
+    Network, NetworkTag, SecretState, SignedKeyring,
     iroh_base::PublicKey,
     roster::{Summary, Unfinished},
 };
@@ -27,6 +27,7 @@ use id_proto::{
 use self::history::SecretHistory;
 pub(crate) use self::{admission::Admission, changes::SigningKeys, sharing::Restrictions};
 use super::roster::{Currency, JoinRefusal, Roster, RosterRefusal};
+use super::rotation::Follow;
 
 /// Maximum number of nodes in a keyring. Origin: that many fit beside the longest secrets.
 const MAX_MEMBERS: usize = 8000;
@@ -302,11 +303,16 @@ impl Secrets {
         self.keyring.as_ref().map_or(0, |keyring| keyring.version)
     }
 
-    /// Returns the keyring version to announce in `network`. Operators count a node as having a secret,
-    /// and the revocations before it, only once the node has saved it.
-    pub(crate) fn announced_version(&self, network: NetworkTag) -> Option<u64> {
-        let version = self.keyring.as_ref()?.version;
-        Some(if self.unsaved_secrets.contains(&network) { Keyring::UNSAVED } else { version })
+    /// Returns the secrets to follow. Operators count a node as having a secret, and the revocations
+    /// before it, only once the node has saved it.
+    pub(crate) fn to_follow(&self) -> Follow {
+        Follow {
+            wanted: self.wanted().all().cloned().collect(),
+            version: self.keyring.as_ref().map(|it| it.version),
+            unsaved: self.unsaved_secrets.clone(),
+            is_news: false,
+            source: None,
+        }
     }
 
     pub(crate) fn roster(&self) -> Option<&Roster> {
@@ -383,10 +389,6 @@ impl Secrets {
     /// Returns the networks of the keyring's compromised secrets.
     fn compromised(&self) -> &[(Network, SecretState)] {
         &self.networks[..self.keyring.as_ref().map_or(0, |it| it.n_stolen)]
-    }
-
-    pub(crate) fn was_compromised(&self) -> bool {
-        !self.compromised().is_empty()
     }
 
     /// Returns whether an exclusion has begun, but has not removed the old secrets yet.

@@ -11,7 +11,6 @@ use std::{
 };
 
 use id_proto::{
-    MembershipProof,
     iroh_base::{EndpointAddr, PublicKey},
     roster::Summary,
 };
@@ -29,8 +28,6 @@ pub(crate) enum KeyringHint {
     Notice(PublicKey, Summary),
     /// The neighbour has sent this update.
     Update(PublicKey, RosterUpdate),
-    /// The neighbour has entered the network of the secret that it proves.
-    Entered(PublicKey, MembershipProof),
 }
 
 /// Maximum number of tracked peers with a newer version. Origin: a guess; one is enough.

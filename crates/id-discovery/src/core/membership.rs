@@ -13,7 +13,8 @@
 //! | `sync` | when a neighbour's table is fetched |
 //! | `dials` | when a dial starts, and which budget pays |
 //! | `tags` | which large tags are fetched and held |
-//! | `handover` | which of these rest while a large network changes its secret, or restarts |
+//! | `topics` | in which secret's topic a statement is sent, and counts |
+//! | `restart` | which of these rest while a large network restarts |
 //! | `view` | which state is shown for each peer |
 //!
 //! [`Membership`] connects them: `topology` handles changes of the `neighbours`, and `facade` the
@@ -25,22 +26,26 @@ mod config;
 mod dials;
 mod event;
 mod facade;
-mod handover;
 mod liveness;
 mod neighbours;
 mod outbox;
+mod restart;
 mod sync;
 mod table;
 mod tags;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod topology;
 pub(crate) mod view;
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
-use id_proto::iroh_base::{PublicKey, RelayUrl, SecretKey};
+use id_proto::{
+    NetworkTag,
+    iroh_base::{PublicKey, RelayUrl, SecretKey},
+};
 
 #[cfg(test)]
 pub(crate) use self::table::decode_cache;
@@ -56,17 +61,16 @@ pub(crate) use self::{
     announce::seq::floor_without_record,
     dials::DialReason,
     event::ProbeResult,
-    handover::{LINK_TIME, Tenure},
+    neighbours::FEW_NEIGHBOURS,
     sync::digests::TableStatus,
     table::ById,
     tags::{TagRequest, TagState},
-    view::presence::REMEMBER_GONE,
+    topics::{Links, TopicPlan},
 };
 use self::{
     announce::{Announcer, Audience, jitter},
     dials::{Dials, configured::ConfiguredPeers, verifier::Verifier},
     event::Removal,
-    handover::Takeover,
     liveness::{
         challenges::Challenges,
         healer::{PartitionHealer, RetryPriority},
@@ -74,14 +78,17 @@ use self::{
     },
     neighbours::Neighbours,
     outbox::Outbox,
-    sync::{Syncs, audits::Audits, digests::TableDigest},
+    restart::Restart,
+    sync::{Syncs, audits::Audits},
     table::{
         Table,
         budgets::{Budget, Budgets},
+        record::Count,
         release::Release,
         tombstones::{MAX_DEPARTED, Tombstones},
     },
     tags::TagSets,
+    topics::Topic,
     view::{DialTimes, Knowledge, presence::Presence},
 };
 use crate::core::{
@@ -93,6 +100,7 @@ use crate::core::{
 pub struct Membership {
     me: PublicKey,
     config: MembershipConfig,
+    /// The access list of the topic that admits the most peers.
     access: Arc<AccessList>,
     names: ReservedNames,
     policy: Arc<AddressPolicy>,
@@ -100,8 +108,8 @@ pub struct Membership {
     relays: Vec<RelayUrl>,
     announcer: Announcer,
     table: Table,
-    /// The digest of the unsuspected entries.
-    digest: TableDigest,
+    /// The topic of the secret in use, those of the accepted secrets, and then the removed ones.
+    topics: Vec<Topic>,
     tombstones: Tombstones,
     presence: Presence,
     neighbours: Neighbours,
@@ -118,12 +126,7 @@ pub struct Membership {
     budgets: Budgets,
     audits: Audits,
     tags: TagSets,
-    takeover: Option<Takeover>,
-    tenure: Tenure,
-    /// Whether a neighbour has gone since the secret was removed.
-    is_emptying: bool,
-    /// When the node was last overloaded since then.
-    lagged_at: Option<Duration>,
+    restart: Option<Restart>,
     out: Outbox,
     /// From the start of this node's last stall until its buffers are drained.
     stall: Range<Duration>,
@@ -147,15 +150,16 @@ impl Membership {
         let audit_seed = blake3::keyed_hash(&seed, &now.unix.as_nanos().to_le_bytes());
         let mut table = Table::new(config.max_entries);
         config.configured.iter().for_each(|peer| table.protect(*peer));
+        let access = Arc::new(config.access.clone());
         let mut membership = Self {
             me,
-            access: Arc::new(config.access.clone()),
+            access: access.clone(),
             names: ReservedNames::default(),
             policy: Arc::new(config.address_policy.clone()),
             relays: Vec::new(),
             announcer: Announcer::new(key, &config, facts, seq_floor, now, &mut out),
             table,
-            digest: TableDigest::default(),
+            topics: vec![Topic::new(config.network_tag, access)],
             tombstones: Tombstones::new(MAX_DEPARTED),
             presence: Presence::new(),
             neighbours: Neighbours::default(),
@@ -172,14 +176,12 @@ impl Membership {
             budgets: Budgets::new(config.max_entries),
             audits: Audits::new(audit_seed.into()),
             tags: TagSets::new(me),
-            takeover: None,
-            tenure: Tenure::Wanted,
-            is_emptying: false,
-            lagged_at: None,
+            restart: None,
             out,
             last_event: now.mono,
             config,
         };
+        membership.syncs.enter_topic(membership.tag());
         let effects = membership.take_effects();
         (membership, effects)
     }
@@ -192,15 +194,20 @@ impl Membership {
 
     /// Handles one event, and leaves its outputs for [`Self::take_outputs`].
     pub(crate) fn take_in(&mut self, event: Event<'_>, now: Now) {
+        self.take_in_topic(self.tag(), event, now);
+    }
+
+    /// Like [`Self::take_in`], for an event in the topic or under the secret with this tag.
+    pub(crate) fn take_in_topic(&mut self, tag: NetworkTag, event: Event<'_>, now: Now) {
         self.last_event = now.mono;
         match event {
-            Event::Gossip { message, from } => self.on_gossip(message, from, now),
-            Event::Told { item, by } => self.on_sync_entry(item, by, now),
-            Event::Handed { signed, by } => self.on_import(signed, by, now),
-            Event::Synced { peer, end } => self.on_synced(peer, end, now),
-            Event::Probed { peer, answer } => self.on_probed(peer, answer, now),
-            Event::NeighbourUp(peer) => self.on_neighbour_up(peer, now),
-            Event::NeighbourDown(peer) => self.on_neighbour_down(peer, now),
+            Event::Gossip { message, from } => self.on_gossip(tag, message, from, now),
+            Event::Told { item, by } => self.on_sync_entry(tag, item, by, now),
+            Event::Handed { signed, by } => self.on_import(tag, signed, by, now),
+            Event::Synced { peer, end } => self.on_synced(tag, peer, end, now),
+            Event::Probed { peer, answer } => self.on_probed(tag, peer, answer, now),
+            Event::NeighbourUp(peer) => self.on_neighbour_up(tag, peer, now),
+            Event::NeighbourDown(peer) => self.on_neighbour_down(tag, peer, now),
             Event::Lagged => {
                 self.out.stats.lagged += 1;
                 self.syncs.want();
@@ -210,7 +217,6 @@ impl Membership {
             Event::AccessChanged(access) => self.on_access_changed(access, now),
             Event::ConfiguredChanged(peers) => self.on_configured_changed(peers),
             Event::Tick => {}
-            Event::Leaving if self.tenure == Tenure::Vacated => self.announcer.fall_silent(),
             Event::Leaving => self.announcer.leave(now, &mut self.out),
         }
         self.run_due(now);
@@ -243,7 +249,8 @@ impl Membership {
         let others =
             [sync, dial, verification, doubt, self.presence.due(), self.tags.next_expiry()];
         let next = sweep.min(self.announcer.next_due());
-        let next = self.takeover.as_ref().map_or(next, |it| next.min(it.until));
+        let next = self.restart.as_ref().map_or(next, |it| next.min(it.until));
+        let next = self.topics.iter().filter_map(|it| it.filling_until).fold(next, Duration::min);
         others.into_iter().flatten().fold(next, Duration::min)
     }
 
@@ -258,20 +265,23 @@ impl Membership {
         if self.announcer.is_leaving() {
             return;
         }
-        self.review_takeover(now.mono);
+        self.review_restart(now.mono);
+        self.review_topics(now.mono);
         // An isolated node judges no peer.
         if self.neighbours.hears_any() {
             self.resolve_suspicions(now);
             self.run_challenges(now);
             self.recall_lost(now);
         }
-        self.announcer.n_expected = self.takeover.as_ref().map_or(0, |it| it.n_peers);
+        self.announcer.n_expected = self.restart.as_ref().map_or(0, |it| it.n_peers);
         self.announcer.poll(&self.table, self.audience(), now, &mut self.out);
-        let own_seq =
-            self.announcer.forwarder().is_none().then_some(self.announcer.last_broadcast().seq);
-        self.syncs.digests.set_own(self.digest.replace(&self.me, None, own_seq), now.mono);
+        for topic in &self.topics {
+            let own = self.announcer.broadcast_in(topic.tag).seq;
+            let own = self.announcer.forwarder().is_none().then_some(own);
+            self.syncs.set_digest(topic.tag, topic.digest.replace(&self.me, None, own), now.mono);
+        }
         if let Some((_, peer)) = self.next_sync().filter(|(due, _)| now.mono >= *due) {
-            self.syncs.start(peer, &self.table, now.mono);
+            self.syncs.start(self.topic_to_sync(&peer, now.mono), peer, &self.table, now.mono);
             self.detector.on_optional_dial(now.mono);
             self.out.stats.syncs += 1;
             self.out.push(Effect::SyncFrom(peer));
@@ -287,8 +297,33 @@ impl Membership {
     fn next_sync(&self) -> Option<(Duration, PublicKey)> {
         let optional_at =
             self.presence.has_synced().then(|| self.detector.health().optional_dial_at());
-        let next = self.syncs.next(&self.neighbours, &self.table, optional_at.unwrap_or_default());
+        let differing = self.differing().map(|(due, peer, _)| (due, peer));
+        let next = self.syncs.next(
+            &self.neighbours,
+            &self.table,
+            differing,
+            optional_at.unwrap_or_default(),
+        );
         next.map(|(due, source)| (due.max(self.syncs_from()), source))
+    }
+
+    /// Returns the neighbours whose digest of an accepted topic differs, each with the time to sync from it.
+    fn differing(&self) -> impl Iterator<Item = (Duration, PublicKey, NetworkTag)> {
+        let calm_at = self.syncs.surge.until();
+        self.topics.iter().filter(|it| !it.is_removed).flat_map(move |topic| {
+            // Gossip brings most announcements of a new topic.
+            let from = topic.filling_until.filter(|_| self.is_large()).map(|_| calm_at);
+
+            let differing = self.syncs.digests[&topic.tag].differing(calm_at);
+
+            differing.map(move |(due, peer)| (due.max(from.unwrap_or_default()), peer, topic.tag))
+        })
+    }
+
+    fn topic_to_sync(&self, source: &PublicKey, now: Duration) -> NetworkTag {
+        let differing = self.differing().find(|(due, peer, _)| peer == source && now >= *due);
+        let known = differing.map(|(.., tag)| tag).or_else(|| self.link_to(source));
+        known.unwrap_or_else(|| self.topics_to_link(source)[0])
     }
 
     fn audience(&self) -> Audience {
@@ -329,8 +364,7 @@ impl Membership {
         let suspects = self.suspicions.suspects().filter_map(in_doubt);
         Knowledge {
             is_private: self.is_private(),
-            is_superseded: self.tenure != Tenure::Wanted,
-            lagged_at: self.lagged_at,
+            topics: self.topic_snapshots(),
             strained_until: self.syncs.surge.strained_until(),
             suspicions: self.out.suspicions,
             presence: self.presence.snapshot(&self.table, suspects),
@@ -355,8 +389,12 @@ impl Membership {
     /// Removes a peer from the table; all removals go through here. A tombstone keeps replays from
     /// restoring the peer, and the healer redials it if it may return.
     fn remove(&mut self, peer: PublicKey, why: Removal, now: Now) {
-        self.digest = self.digest.replace(&peer, self.alive_seq(&peer), None);
+        if let Some(leave) = self.take_leave(&peer).filter(|_| why.is_silence()) {
+            return self.on_left(leave, now);
+        }
+        self.count_in_topics(&peer, Count::Out);
         let Some(entry) = self.table.remove(&peer) else { return };
+        let last_seq = self.remove_copies(&peer).max(entry.announcement.seq);
         self.report_removal(&entry, why, now);
         self.suspicions.on_removed(peer);
         self.challenges.on_removed(&peer);
@@ -366,8 +404,8 @@ impl Membership {
         self.out.push(Effect::Forgotten { peer, reason: why.into() });
         match why {
             Removal::Evicted | Removal::Denied => return,
-            Removal::Left { seq } => self.tombstones.remember(&entry, seq, why, now),
-            _ => self.tombstones.remember(&entry, entry.announcement.seq, why, now),
+            Removal::Left { seq } => self.tombstones.remember(&entry, seq.max(last_seq), why, now),
+            _ => self.tombstones.remember(&entry, last_seq, why, now),
         }
         // A stranger that never answered may be a Sybil identity, and is not redialled.
         if self.neighbours.contains(&peer) || self.healer.was_neighbour(&peer) {

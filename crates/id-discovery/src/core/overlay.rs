@@ -22,7 +22,10 @@ mod tests;
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use id_client::FailKind;
-use id_proto::iroh_base::{EndpointAddr, PublicKey};
+use id_proto::{
+    Network, NetworkTag,
+    iroh_base::{EndpointAddr, PublicKey},
+};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use self::{
@@ -31,7 +34,7 @@ use self::{
     search::NeighbourSearch,
 };
 pub(crate) use super::{
-    interface::{Input, Output, Priority},
+    interface::{Input, Output, Priority, TopicOutput},
     reconnect::Source,
 };
 use crate::core::{
@@ -40,6 +43,7 @@ use crate::core::{
     failure_detector::LinkCounters,
     membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason},
     reconnect::{Candidates, Connectivity},
+    rotation::{Follow, Switch},
     scale::MeshPolicy,
 };
 
@@ -67,10 +71,11 @@ const JOINS: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
 /// closes them after 30 s of silence.
 const MOVED_FOR: Duration = Duration::from_secs(30);
 
-/// The state machine of one node in one network: its membership and its overlay.
+/// The state machine of one node in one network: its membership, its overlay and its topics.
 #[derive(Debug)]
 pub(crate) struct Core {
     membership: Membership,
+    switch: Switch,
     rng: StdRng,
     candidates: Candidates,
     /// Paces the dials of known peers while the node is isolated.
@@ -79,8 +84,8 @@ pub(crate) struct Core {
     search: NeighbourSearch,
     observed: ObservedAddrs,
     polls: Polls,
-    /// The policy that the mesh has.
-    policy: MeshPolicy,
+    /// The policy that the mesh of each topic has, the one in use first.
+    policies: Vec<(NetworkTag, MeshPolicy)>,
     joins: Bucket,
     /// Until when a silent connection may lead through the previous relay.
     moved_until: Duration,
@@ -89,13 +94,15 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    pub(crate) fn new(membership: Membership, seed: u64, now: Duration) -> Self {
+    pub(crate) fn new(membership: Membership, network: Network, seed: u64, now: Duration) -> Self {
         let mut candidates = Candidates::default();
         // The peers that a sponsor has just listed are alive, and each join disturbs the overlay.
         if membership.is_sponsored() {
             candidates.join_singly(now);
         }
         let mut core = Self {
+            policies: vec![(network.tag(), MeshPolicy::default())],
+            switch: Switch::new(network, &membership),
             membership,
             rng: StdRng::seed_from_u64(seed),
             candidates,
@@ -103,7 +110,6 @@ impl Core {
             search: NeighbourSearch::default(),
             observed: ObservedAddrs::default(),
             polls: Polls::default(),
-            policy: MeshPolicy::default(),
             joins: Bucket::default(),
             moved_until: Duration::ZERO,
             outputs: Vec::new(),
@@ -116,46 +122,88 @@ impl Core {
         &self.membership
     }
 
+    /// Returns the name to announce, given the configured one.
+    pub(crate) fn name(&self, configured: Option<&str>) -> Option<String> {
+        self.switch.restrictions.name_of(&self.membership.me(), configured)
+    }
+
     /// Returns the outer addresses to announce besides the endpoint's own.
     pub(crate) fn observed_addrs(&self) -> BTreeSet<SocketAddr> {
         self.observed.select()
     }
 
     pub(crate) fn policy(&self) -> &MeshPolicy {
-        &self.policy
+        &self.policies[0].1
     }
 
     pub(crate) fn view(&mut self) -> View {
         self.membership.view()
     }
 
-    /// Handles one input. The caller must perform the outputs in order.
+    /// Handles one input that concerns no particular topic. The caller must perform the outputs in order.
     pub(crate) fn handle<'a>(&mut self, input: impl Into<Input<'a>>, now: Now) -> Vec<Output> {
-        let input = input.into();
+        self.handle_in(self.membership.tag(), input, now)
+    }
+
+    /// Like [`Self::handle`], for an input from the topic or under the secret with this tag.
+    pub(crate) fn handle_in<'a>(
+        &mut self,
+        tag: NetworkTag,
+        input: impl Into<Input<'a>>,
+        now: Now,
+    ) -> Vec<Output> {
+        let input = match input.into() {
+            Input::Links(at, links) => match self.membership.collect_links(tag, at, links) {
+                Some((at, links)) => Input::Links(at, links),
+                None => return Vec::new(),
+            },
+            input => input,
+        };
         // Before any timer or closed connection is taken at face value.
         let requested_at = if let Input::Links(at, _) = &input { Some(*at) } else { None };
         if let Some(length) = self.polls.stall(requested_at, now.mono) {
             self.membership.on_stall(length, now);
             self.outputs.push(Output::Stalled(length));
         }
+        self.on_input(tag, input, now);
+        if !self.membership.is_leaving() {
+            self.switch.poll(&mut self.membership, &mut self.rng, now);
+        }
+        self.perform_effects(now.mono);
+        self.run_due(now.mono);
+        self.perform_effects(now.mono);
+        if self.polls.is_due(self.membership.poll_interval(), now.mono) {
+            self.outputs.push(Output::PollLinks(now.mono));
+        }
+        while let Some(request) = self.membership.next_tag_request(now.mono) {
+            self.outputs.push(Output::RequestTags(request));
+        }
+        std::mem::take(&mut self.outputs)
+    }
+
+    fn on_input(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) {
         match input {
-            Input::Event(Event::Probed { peer, answer }) => self.on_probed(peer, answer, now),
+            Input::Event(Event::Probed { peer, answer }) => self.on_probed(tag, peer, answer, now),
             Input::Event(event @ Event::NeighbourDown(peer)) => {
                 self.search.on_neighbour_down(peer, now.mono);
-                self.membership.take_in(event, now);
+                self.membership.take_in_topic(tag, event, now);
             }
-            Input::Event(event @ (Event::NeighbourUp(_) | Event::Synced { .. })) => {
-                self.membership.take_in(event, now);
-                self.send_digests(&[], now.mono);
-                // The first link begins a surge.
-                if self.policy.is_in_handover {
-                    self.send_policy(now.mono);
+            Input::Event(event @ Event::NeighbourUp(peer)) => {
+                let is_new = self.membership.link_to(&peer).is_none();
+                self.on_link_or_sync(tag, event, now);
+                if is_new {
+                    self.switch.on_new_neighbour(peer, &mut self.membership);
                 }
             }
-            Input::Event(event) => self.membership.take_in(event, now),
+            Input::Event(event @ Event::Synced { .. }) => self.on_link_or_sync(tag, event, now),
+            Input::Event(Event::AccessChanged(access)) => {
+                self.switch.configure(access, &mut self.membership, now);
+                self.membership.take_in(Event::Tick, now);
+            }
+            Input::Event(event) => self.membership.take_in_topic(tag, event, now),
             Input::Links(_, links) => self.on_links(&links, now),
-            Input::Digest(peer, digest) => self.membership.on_digest(peer, digest, now.mono),
-            Input::LinkLost(peer) => self.membership.on_link_lost(peer, now),
+            Input::Digest(peer, digest) => self.membership.on_digest(tag, peer, digest, now.mono),
+            Input::LinkLost(peer) => self.membership.on_link_lost(tag, peer, now),
             Input::FailureTimeout(timeout) => self.membership.set_failure_timeout(timeout, now),
             Input::Found { peer, source } => self.on_found(peer, source, now.mono),
             Input::Gone { peer, source } => self.candidates.remove(&peer, source),
@@ -164,23 +212,16 @@ impl Core {
                 let peers = peers.into_keys().collect();
                 self.membership.take_in(Event::ConfiguredChanged(peers), now);
             }
-            Input::Matching { by, ranges } => self.membership.on_matching(by, &ranges),
-            Input::Announce => self.membership.announce(now),
+            Input::Matching { by, ranges } => self.membership.on_matching(tag, by, &ranges),
             Input::Tags(tags) => self.membership.set_tags(tags, now),
             Input::TagSets(id, sets) => self.membership.on_tag_sets(id, &sets, now),
             Input::TagRequestEnded(id, end) => self.membership.on_tag_request_ended(id, end, now),
-            Input::Keyring(version, is_news) => self.membership.set_keyring(version, is_news, now),
-            Input::TakeOver(n_peers) => {
-                self.membership.take_over(n_peers, now);
-                self.send_policy(now.mono);
+            Input::Restrict(restrictions) => {
+                self.switch.restrict(*restrictions, &mut self.membership, now);
+                self.membership.take_in(Event::Tick, now);
             }
-            Input::Link(peer) => self.outputs.push(Output::RequestNeighbour(peer, Priority::High)),
-            Input::Tenure(tenure) => {
-                self.membership.set_tenure(tenure);
-                self.send_policy(now.mono);
-            }
-            Input::ReservedNames(names) => self.membership.reserve_names(names, now),
-            Input::Inherited(known, counted) => self.membership.inherit(known, &counted, now),
+            Input::Follow(follow) => self.follow(&follow, now),
+            Input::Proof(peer, proof) => self.switch.on_proof(peer, &proof, &mut self.membership),
             Input::RememberGone(time) => self.membership.remember_gone(time, now),
             Input::Forget(peer) => self.membership.forget(&peer, now),
             Input::Relays(relays) => self.membership.set_relays(relays),
@@ -201,16 +242,27 @@ impl Core {
             }
             Input::LimitReached(by) => self.membership.note_neighbour_limit(by, now.mono),
         }
-        self.perform_effects(now.mono);
-        self.run_due(now.mono);
-        self.perform_effects(now.mono);
-        if self.polls.is_due(self.membership.poll_interval(), now.mono) {
-            self.outputs.push(Output::PollLinks(now.mono));
+    }
+
+    fn on_link_or_sync(&mut self, tag: NetworkTag, event: Event<'_>, now: Now) {
+        self.membership.take_in_topic(tag, event, now);
+        self.send_digests(&[], now.mono);
+        // The first link begins a surge.
+        if self.policies.iter().any(|(_, policy)| policy.is_in_handover) {
+            self.send_policy(now.mono);
         }
-        while let Some(request) = self.membership.next_tag_request(now.mono) {
-            self.outputs.push(Output::RequestTags(request));
+    }
+
+    /// An isolated node tries all its peers again, since they may have refused only its old secret.
+    fn follow(&mut self, follow: &Follow, now: Now) {
+        let has_entered = self.switch.follow(follow, &mut self.membership, now);
+        self.perform_effects(now.mono);
+        self.send_policy(now.mono);
+        if has_entered && self.membership.is_isolated() {
+            self.restart_search(now.mono);
+            let source = follow.source.map(EndpointAddr::new);
+            source.into_iter().for_each(|peer| self.on_found(peer, Source::Remembered, now.mono));
         }
-        std::mem::take(&mut self.outputs)
     }
 
     /// Returns when [`Event::Tick`] is due, unless another input comes first.
@@ -221,6 +273,7 @@ impl Core {
             searches.into_iter().flatten().map(|at| at.max(self.membership.searches_from()));
         let due = searches.chain(self.polls.due()).filter(|_| is_in_use);
         let due = due.chain(self.membership.tag_request_due());
+        let due = due.chain(self.switch.due().filter(|_| !self.membership.is_leaving()));
         due.fold(self.membership.next_deadline(), Duration::min)
     }
 
@@ -256,21 +309,38 @@ impl Core {
         }
         self.send_digests(&findings.pings, now.mono);
         self.send_policy(now.mono);
-        if !findings.pings.is_empty() {
-            self.outputs.push(Output::Ping(findings.pings));
+        for (tag, _) in &self.policies {
+            let peers =
+                findings.pings.iter().filter(|it| self.membership.link_to(it) == Some(*tag));
+            let peers: Vec<_> = peers.copied().collect();
+            if !peers.is_empty() {
+                self.outputs.push(Output::In(*tag, TopicOutput::Ping(peers)));
+            }
         }
     }
 
     fn send_digests(&mut self, pinged: &[PublicKey], now: Duration) {
-        let digests = self.membership.due_digests(pinged, now).into_iter();
-        self.outputs.extend(digests.map(|(peer, digest)| Output::SendDigest(peer, digest)));
+        let digests = self.membership.due_digests(pinged, now);
+        self.outputs.extend(digests);
     }
 
     fn send_policy(&mut self, now: Duration) {
-        let policy = self.membership.mesh_policy(now);
-        if std::mem::replace(&mut self.policy, policy) != self.policy {
-            self.outputs.push(Output::MeshPolicy(self.policy.clone()));
+        let old = std::mem::replace(&mut self.policies, self.membership.mesh_policies(now));
+        for (tag, policy) in self.policies.iter().filter(|it| !old.contains(it)) {
+            self.outputs.push(Output::In(*tag, TopicOutput::MeshPolicy(policy.clone())));
         }
+    }
+
+    /// Joins through `peer`, in the topics in which it may be.
+    fn join(&mut self, peer: PublicKey) {
+        let tags = self.membership.topics_to_link(&peer).into_iter();
+        self.outputs.extend(tags.map(|tag| Output::In(tag, TopicOutput::Join(peer))));
+    }
+
+    fn request_neighbour(&mut self, peer: PublicKey, priority: Priority) {
+        let tags = self.membership.topics_to_link(&peer).into_iter();
+        self.outputs
+            .extend(tags.map(|tag| Output::In(tag, TopicOutput::RequestNeighbour(peer, priority))));
     }
 
     fn on_observed(&mut self, by: PublicKey, addr: SocketAddr, was_dialled: bool) {
@@ -287,9 +357,9 @@ impl Core {
     }
 
     fn on_found(&mut self, peer: EndpointAddr, source: Source, now: Duration) {
-        // The DHT search, or the switch between secrets, has found that the peer is in another partition.
+        // The DHT search has found that the peer is in another partition.
         if matches!(source, Source::Dht | Source::Remembered) && !self.membership.is_isolated() {
-            self.outputs.push(Output::RequestNeighbour(peer.id, Priority::High));
+            self.request_neighbour(peer.id, Priority::High);
         } else {
             self.candidates.add(peer, source, now, self.rng.random());
         }
@@ -297,12 +367,12 @@ impl Core {
 
     /// Handles a dial result. A candidate that answers but is not heard is in another partition,
     /// and one link merges the two.
-    fn on_probed(&mut self, peer: PublicKey, answer: ProbeResult, now: Now) {
+    fn on_probed(&mut self, tag: NetworkTag, peer: PublicKey, answer: ProbeResult, now: Now) {
         let members = &mut self.membership;
         let is_elsewhere =
             members.is_dialled_for(&peer, DialReason::Named) && !members.hears(&peer, now.mono);
         let error = answer.as_ref().err().copied();
-        members.take_in(Event::Probed { peer, answer }, now);
+        members.take_in_topic(tag, Event::Probed { peer, answer }, now);
         if !is_elsewhere || members.is_isolated() {
             return;
         }
@@ -316,7 +386,7 @@ impl Core {
             _ => return,
         };
         self.perform_effects(now.mono);
-        self.outputs.push(Output::RequestNeighbour(peer, priority));
+        self.request_neighbour(peer, priority);
     }
 
     fn run_due(&mut self, now: Duration) {
@@ -345,9 +415,9 @@ impl Core {
             let has_links = !self.membership.neighbours().is_empty();
             self.isolated.hurry(now + if has_links { 2 * FIRST } else { FIRST });
         }
-        let requests = self.search.poll(&self.membership, &mut self.rng, now).into_iter();
-        self.outputs
-            .extend(requests.map(|(peer, priority)| Output::RequestNeighbour(peer, priority)));
+        for (peer, priority) in self.search.poll(&self.membership, &mut self.rng, now) {
+            self.request_neighbour(peer, priority);
+        }
     }
 
     /// Nodes that start together may have met only each other. Once the first table has arrived,
@@ -368,6 +438,10 @@ impl Core {
         self.moved_until = Duration::ZERO;
         let neighbours = self.membership.neighbours().iter();
         self.outputs.extend(neighbours.map(|peer| Output::Disconnect(*peer)));
+        self.restart_search(now);
+    }
+
+    fn restart_search(&mut self, now: Duration) {
         self.membership.forget_dials();
         self.isolated = Backoff::default();
         self.isolated.observe(true, now, Duration::ZERO);
@@ -384,7 +458,7 @@ impl Core {
                 continue;
             }
             // Join without a probe, since the peer may speak only gossip.
-            self.outputs.push(Output::Join(id));
+            self.join(id);
             // If the join fails, the peer may be in another network or at another relay.
             let may_be_elsewhere = self.membership.is_configured(&id) || addr.addrs.len() > n_named;
             if self.isolated.n_attempts() > 1 && may_be_elsewhere {
@@ -418,9 +492,9 @@ impl Core {
     /// Links to a peer that is reachable and outside this partition.
     fn connect(&mut self, peer: PublicKey, now: Duration) {
         if !self.membership.is_isolated() {
-            self.outputs.push(Output::RequestNeighbour(peer, Priority::High));
+            self.request_neighbour(peer, Priority::High);
         } else if !self.membership.was_refused_by(&peer) && self.joins.take(JOINS, now) {
-            self.outputs.push(Output::Join(peer));
+            self.join(peer);
         }
     }
 }

@@ -33,8 +33,19 @@ const STRAINED_BATCHES: u32 = 5;
 /// batches, or the ten round trips between continents of a random walk and a handshake.
 pub(crate) const JOIN_TIME: Duration = Duration::from_secs(2);
 
+/// How long a node waits for its neighbours to enter a new topic. Origin: a guess; a pull, a save
+/// and a dial on a busy machine.
+pub(crate) const LINK_TIME: Duration = Duration::from_secs(5);
+/// How long further peers are expected after the last one has entered a topic. Origin: a guess; twice
+/// [`LINK_TIME`].
+pub(crate) const FILL_TIME: Duration = Duration::from_secs(10);
+/// When all nodes enter a topic, the delay from the third link to the announcement. A node with fewer
+/// may be in an island, and waits for up to [`JOIN_TIME`]. Origin: a pull and a dial within a continent.
+pub(crate) const ANNOUNCE_DELAY: Duration = Duration::from_millis(500);
+/// The maximum jitter of that delay, for each peer. Origin: a guess; 200 announcements a second.
+const JITTER_PER_PEER: Duration = Duration::from_millis(5);
 /// A wait for a new secret to spread grows in proportion from this many peers, up to this factor.
-/// Origin: it takes 12 s among 300 nodes on two cores, and members wait 20 s for each other.
+/// Origin: it takes 12 s among 300 nodes on two cores.
 const PEERS_PER_WAIT: f64 = 100.0;
 const MAX_WAITS: f64 = 3.0;
 
@@ -43,11 +54,16 @@ pub(crate) fn for_size(wait: Duration, n_peers: usize) -> Duration {
     wait.mul_f64((n_peers as f64 / PEERS_PER_WAIT).clamp(1.0, MAX_WAITS))
 }
 
+/// Returns the jitter of the announcement with which a node enters a topic, for `share` in 0..1.
+pub(crate) fn jitter_for(n_peers: usize, share: f64) -> Duration {
+    (JITTER_PER_PEER * n_peers as u32).mul_f64(share)
+}
+
 /// What the membership needs from the mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MeshPolicy {
     pub(crate) is_large: bool,
-    /// Whether the network changes its secret, so that lost neighbours are not replaced.
+    /// Whether all nodes enter or leave the topic, so that lost neighbours are not replaced.
     pub(crate) is_in_handover: bool,
     /// How long newcomers' announcements may wait for a packet to share. Zero outside a surge.
     pub(crate) batch_time: Duration,
@@ -107,11 +123,6 @@ impl Surge {
     /// Assumes a surge until the announcements of `n_peers` that are made `at` this time have spread.
     pub(crate) fn expect(&mut self, n_peers: usize, at: Duration) {
         self.until = self.until.max(at + spread_time(batch_time(n_peers)));
-    }
-
-    /// Assumes a surge, and a shortage of processor time, `until` this time.
-    pub(crate) fn strain(&mut self, until: Duration) {
-        (self.until, self.strained_until) = (self.until.max(until), self.strained_until.max(until));
     }
 
     /// Returns when the last surge ends, unless more peers join.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub use id_client::{Standing, StandingState};
-use id_proto::{NetworkTag, iroh_base::PublicKey};
+use id_proto::iroh_base::PublicKey;
 
 use super::{
     Now, View,
@@ -39,13 +39,10 @@ impl Channels {
     }
 }
 
-/// A table that a reader gets, and the state of its node.
+/// A view of the whole table, and the state of its node.
 #[derive(Clone, Copy)]
 pub(crate) struct Listing<'a> {
-    /// The table of the reader's secret, or `merged`.
-    pub(crate) table: &'a View,
-    /// The union of the tables of all secrets.
-    pub(crate) merged: &'a View,
+    pub(crate) view: &'a View,
     pub(crate) secrets: Option<&'a Secrets>,
     pub(crate) channels: Channels,
     pub(crate) now: Now,
@@ -53,7 +50,7 @@ pub(crate) struct Listing<'a> {
 
 impl Listing<'_> {
     pub(crate) fn standing(self) -> Standing {
-        let (view, now) = (self.merged, self.now.unix.as_secs());
+        let (view, now) = (self.view, self.now.unix.as_secs());
         let roster = self.secrets.and_then(|it| it.revoking_roster().or(it.roster()));
         let on_roster = roster.zip(self.secrets);
         on_roster
@@ -68,7 +65,7 @@ impl Listing<'_> {
     pub(crate) fn doubt(self) -> Option<Standing> {
         let joining = || self.pending_work().map(|it| StandingState::Joining.because(it));
         // The standing of an unlisted node hides its pending work.
-        self.standing().into_doubt(self.merged.isolated).or_else(joining)
+        self.standing().into_doubt(self.view.isolated).or_else(joining)
     }
 
     /// Returns whether the node is joining, and knows that it has peers. A new node that is only
@@ -76,28 +73,15 @@ impl Listing<'_> {
     pub(crate) fn is_filling(self) -> bool {
         let roster = self.secrets.and_then(Secrets::roster);
         self.doubt().is_some_and(|it| it.is_joining())
-            && (!self.merged.isolated
-                || !self.merged.entries.is_empty()
-                || self.merged.awaited().next().is_some()
+            && (!self.view.isolated
+                || !self.view.entries.is_empty()
+                || self.view.awaited().next().is_some()
                 || roster.is_some_and(|it| it.members(self.now.unix.as_secs()).nth(1).is_some()))
-    }
-
-    /// Returns the network tag of each peer that only the tables of other secrets have.
-    pub(crate) fn omitted(&self) -> impl Iterator<Item = NetworkTag> {
-        let Self { table, merged, .. } = *self;
-        // The merged view lags, and may still have a peer that this table has just removed.
-        let entries = if std::ptr::eq(table, merged) { &[][..] } else { &merged.entries };
-        let peers = entries.iter().filter(move |it| {
-            (it.announcement.network_tag != table.own.network_tag || table.is_superseded())
-                && !it.is_held()
-        });
-        let omitted = peers.filter(|it| table.entry(&it.node_id()).is_none_or(|it| it.is_held()));
-        omitted.map(|it| it.announcement.network_tag)
     }
 
     /// Describes the work that has yet to fill the table.
     fn pending_work(self) -> Option<&'static str> {
-        let view = self.merged;
+        let view = self.view;
         if self.channels.is_searching(view, self.now.mono) {
             Some("searching for peers")
         } else if view.is_catching_up() {
@@ -107,18 +91,8 @@ impl Listing<'_> {
         } else if self.channels.gossip && view.awaits_reunion(self.now.mono) {
             Some("searching for the peers that it knew")
         } else {
-            self.is_changing_secret().then_some("the network is changing its secret")
+            None
         }
-    }
-
-    /// Returns whether the table lacks peers because a secret was removed. The tables of accepted
-    /// secrets may differ for good, and a client that has these secrets merges them.
-    fn is_changing_secret(self) -> bool {
-        let mut omitted = self.omitted().peekable();
-        let Some(wanted) = omitted.peek().and(self.secrets).map(Secrets::wanted) else {
-            return false;
-        };
-        !wanted.has(self.table.own.network_tag) || omitted.any(|tag| !wanted.has(tag))
     }
 }
 

@@ -294,7 +294,8 @@ impl JoinSelector {
 
     /// Returns whether `peer` may be a neighbour.
     pub(super) fn admits(&self, peer: &PublicKey) -> bool {
-        self.audience == Audience::Open || self.view.borrow().entry(peer).is_some()
+        // The table keeps a peer for a while after the node has stopped serving its secret.
+        self.audience == Audience::Open || self.networks.borrow().iter().any(|it| it.lists(peer))
     }
 
     /// Returns the request for a proof of the secret, if a link to `peer` still needs one.

@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, mem, time::Duration};
 
 use id_client::{Client, FailKind};
 use id_proto::{
-    Network, Seed, SignedAnnouncement,
+    Network, Seed,
     iroh_base::{EndpointAddr, PublicKey},
 };
 use iroh::Endpoint;
@@ -57,13 +57,6 @@ impl Evidence {
         }
     }
 
-    /// Records a table entry, unless it was inherited from the network of another secret.
-    pub(crate) fn note_listed(&self, peer: &SignedAnnouncement, network: &Network) {
-        if peer.network_tag == network.tag() {
-            self.note_in_topic(peer.node_id, network);
-        }
-    }
-
     pub(crate) fn set_bootstrap(&self, ids: impl Iterator<Item = PublicKey>) {
         self.0.send_modify(|peers| peers.bootstrap = ids.collect());
     }
@@ -97,11 +90,9 @@ impl Evidence {
 }
 
 impl Context {
-    /// Returns whether `peer` has announced itself in this network. A table also has peers that were
-    /// inherited from the network of an older secret.
+    /// Returns whether `peer` has announced itself under this secret.
     pub(crate) fn lists(&self, peer: &PublicKey) -> bool {
-        let tag = self.view.borrow().entry(peer).map(|entry| entry.announcement.network_tag);
-        tag == Some(self.network.tag()) && self.access.admits(peer)
+        self.view.borrow().entry_in(self.network.tag(), peer).is_some() && self.access.admits(peer)
     }
 
     /// Returns whether `peer` has proved the secret, or there is none.

@@ -27,7 +27,8 @@ use crate::core::{Counts, KeyringHint, Role, View};
 /// A sender of hints that a peer may have a newer keyring.
 pub(crate) type KeyringHints = mpsc::Sender<KeyringHint>;
 
-/// Handles to the state of a node in one network. Cheap to clone.
+/// Handles to the state of a node under one secret. Only `network`, `access` and `evidence` differ
+/// between its secrets. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Context {
     pub(crate) endpoint: Endpoint,

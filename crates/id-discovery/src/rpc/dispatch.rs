@@ -99,6 +99,7 @@ fn is_replay_safe(request: &RpcRequest) -> bool {
         request,
         RpcRequest::Whoami(_)
             | RpcRequest::ListPeers(_)
+            | RpcRequest::ListAllPeers(_)
             | RpcRequest::Status(_)
             | RpcRequest::Introducers(_)
             | RpcRequest::Explain(_)
@@ -142,7 +143,11 @@ async fn dispatch(
             call.tx.send(node.discover(caller, callers, call.inner).await).await
         }
         (Message::ListPeers(call), Some(node)) => {
-            node.list_peers(caller, callers, call.inner, call.tx).await
+            node.list_peers(caller, callers, call.inner, &[], call.tx).await
+        }
+        (Message::ListAllPeers(call), Some(node)) => {
+            let request = id_proto::ListPeersRequest { proof, max_entries: call.inner.max_entries };
+            node.list_peers(caller, callers, request, &call.inner.former(), call.tx).await
         }
         (Message::Reconcile(call), Some(node)) => {
             node.reconcile(caller, callers, &call.inner, &call.tx).await

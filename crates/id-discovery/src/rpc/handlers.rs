@@ -8,8 +8,8 @@ use std::{
 use id_client::Client;
 use id_proto::{
     About, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest, MembershipProof, Network,
-    PeersPage, ReconcileRequest, RpcResponse, StatesRequest, StatusReport, WhoamiResponse,
-    iroh_base::PublicKey, version::ProtocolVersion,
+    NetworkTag, PeersPage, ReconcileRequest, RpcResponse, StatesRequest, StatusReport,
+    WhoamiResponse, iroh_base::PublicKey, version::ProtocolVersion,
 };
 use irpc::channel::{SendError, mpsc};
 use tokio::{runtime::Handle, sync::watch};
@@ -31,7 +31,7 @@ use crate::{
 /// ranges has fewer.
 const FEW_ENTRIES: usize = 1024;
 
-/// The state of one network that requests are served from.
+/// The state from which the requests under one secret are served.
 #[derive(Debug, Clone)]
 #[expect(missing_docs, reason = "the field types are documented")]
 pub struct Responder {
@@ -42,9 +42,8 @@ pub struct Responder {
     pub(crate) agent: String,
     pub(crate) features: Vec<String>,
     pub clock: Clock,
+    /// The whole table. A caller gets only the part that its secret permits.
     pub view: watch::Receiver<Arc<View>>,
-    /// Whether `view` is the union of the tables of all secrets.
-    pub(crate) is_merged: bool,
     /// Dials peers for local callers. `None` for a fixed table.
     pub(crate) client: Option<Client>,
     pub channels: Reports,
@@ -92,10 +91,29 @@ impl Responder {
         is_member
     }
 
+    /// Authorizes a caller, and returns its view: the peers under its secret, and the ones that lag.
+    pub(super) fn view_for(
+        &self,
+        caller: PublicKey,
+        proof: Option<MembershipProof>,
+    ) -> Result<Arc<View>, RpcResponse> {
+        self.table_for(caller, proof, |_| true)
+    }
+
+    /// Like [`Self::view_for`], but only with the lagging peers whose tag the caller `accepts`.
+    pub(super) fn table_for(
+        &self,
+        caller: PublicKey,
+        proof: Option<MembershipProof>,
+        accepts: impl Fn(NetworkTag) -> bool,
+    ) -> Result<Arc<View>, RpcResponse> {
+        let view = self.admits(caller, proof).then(|| self.view.borrow().clone());
+        view.and_then(|it| it.under(self.network.tag(), accepts)).ok_or_else(not_a_member)
+    }
+
     /// Non-members receive only the protocol versions.
     pub(super) fn whoami(&self, caller: PublicKey, proof: Option<MembershipProof>) -> RpcResponse {
-        let about = self.admits(caller, proof).then(|| {
-            let view = self.view.borrow();
+        let about = self.view_for(caller, proof).ok().map(|view| {
             let about = About {
                 node_id: self.me,
                 agent: self.agent.clone(),
@@ -126,11 +144,12 @@ impl Responder {
     }
 
     pub(super) fn status(&self, caller: PublicKey, proof: Option<MembershipProof>) -> RpcResponse {
-        if !self.admits(caller, proof) {
-            return not_a_member();
-        }
-        let view = self.view.borrow().clone();
-        let mut channels = self.channels(&view);
+        let view = match self.view_for(caller, proof) {
+            Ok(view) => view,
+            Err(refusal) => return refusal,
+        };
+        let whole = self.view.borrow().clone();
+        let mut channels = self.channels(&view, &whole);
         // Other members need not learn which peers this node talks to.
         if self.access.list().own.contains(&caller) {
             channels.extend(self.hubs.path_channels(&view));
@@ -141,7 +160,7 @@ impl Responder {
             neighbours: view.neighbours.clone(),
             isolated: view.isolated,
             channels,
-            counters: self.counters(&view),
+            counters: self.counters(&view, &whole),
         };
         RpcResponse::Status(report.encode())
     }
@@ -157,18 +176,22 @@ impl Responder {
     }
 
     /// Returns the counters and the table's gauges.
-    fn counters(&self, view: &View) -> Vec<(String, u64)> {
+    fn counters(&self, view: &View, whole: &View) -> Vec<(String, u64)> {
         let n_unverified = view.n_unverified as u64;
         let bootstrap = view.bootstrap_peers(self.clock.now().mono);
         let (raised, refuted) = view.suspicions();
+        let tag = self.network.tag();
+        let is_joining = self.doubt(whole).is_some_and(|it| it.is_joining());
+        let lagging = whole.omitted_in(tag).filter(|it| whole.accepts(tag) && !whole.accepts(*it));
         let now = [
             ("table_verified", view.entries.len() as u64 - n_unverified),
             ("table_unverified", n_unverified),
             ("reachable", view.n_reachable() as u64),
-            ("joining", self.judge(view, |it| it.doubt()).is_some_and(|it| it.is_joining()).into()),
-            ("under_other_secrets", self.judge(view, |it| it.omitted().count()) as u64),
+            ("joining", (is_joining || whole.is_changing_for(tag, &[])).into()),
+            ("under_other_secrets", whole.omitted_in(tag).count() as u64),
+            ("under_removed_secrets", lagging.count() as u64),
             ("gone", view.gone().len() as u64),
-            ("tags_missing", view.n_missing_tags() as u64),
+            ("tags_missing", whole.n_missing_tags() as u64),
             ("suspicions", raised),
             ("refutations", refuted),
             #[cfg(feature = "daemon")]
@@ -197,7 +220,7 @@ impl Responder {
         self.endpoint.socket.num_conns_opened.get().saturating_sub(closed)
     }
 
-    fn channels(&self, view: &View) -> Vec<(String, String)> {
+    fn channels(&self, view: &View, whole: &View) -> Vec<(String, String)> {
         let mut channels = self.channels.list(view.neighbours.len());
         if let (Some((_, gossip)), Some(limit)) = (channels.first_mut(), view.neighbour_limit()) {
             *gossip = format!("{gossip}, {limit}");
@@ -208,7 +231,7 @@ impl Responder {
         channels.extend(foreign_bootstrap_peers(view).map(|what| ("network".to_owned(), what)));
         channels.push(("access".to_owned(), format!("{}{reloaded}", self.access.list())));
         channels.extend(self.hubs.channels());
-        channels.extend(self.judge(view, |it| it.standing()).into_channels());
+        channels.extend(self.judge(whole, |it| it.standing()).into_channels());
         channels
     }
 
@@ -217,10 +240,10 @@ impl Responder {
         caller: PublicKey,
         proof: Option<MembershipProof>,
     ) -> RpcResponse {
-        if !self.admits(caller, proof) {
-            return not_a_member();
-        }
-        let view = self.view.borrow().clone();
+        let view = match self.view_for(caller, proof) {
+            Ok(view) => view,
+            Err(refusal) => return refusal,
+        };
         RpcResponse::Introducers(view.introducers_report(self.clock.now().mono).encode())
     }
 
@@ -231,9 +254,10 @@ impl Responder {
         callers: &Callers,
         request: &ExplainRequest,
     ) -> RpcResponse {
-        if !self.admits(caller, request.proof) {
-            return not_a_member();
-        }
+        let view = match self.view_for(caller, request.proof) {
+            Ok(view) => view,
+            Err(refusal) => return refusal,
+        };
         if !self.charge_list(caller, callers) {
             return self.too_many_listings();
         }
@@ -241,7 +265,6 @@ impl Responder {
             Ok(peer) => peer,
             Err(error) => return malformed(error),
         };
-        let view = self.view.borrow().clone();
         RpcResponse::Explanation(view.explain(&peer, self.clock.now().mono).encode())
     }
 
@@ -276,9 +299,10 @@ impl Responder {
         request: &ReconcileRequest,
         pages: &mpsc::Sender<RpcResponse>,
     ) -> Result<(), SendError> {
-        if !self.admits(caller, request.proof) {
-            return pages.send(not_a_member()).await;
-        }
+        let view = match self.table_for(caller, request.proof, |_| false) {
+            Ok(view) => view,
+            Err(refusal) => return pages.send(refusal).await,
+        };
         if !callers.charge_reconcile(caller, Instant::now()) {
             self.busy.count(Busy::Listing);
             let why = "rate limit exceeded: at most five `Reconcile` requests a second";
@@ -288,7 +312,6 @@ impl Responder {
             Ok(query) => query,
             Err(error) => return pages.send(malformed(error)).await,
         };
-        let view = self.view.borrow().clone();
         let n_entries: usize = query.list.iter().map(|range| view.entries_in(*range).len()).sum();
         if n_entries > FEW_ENTRIES && !self.charge_list(caller, callers) {
             return pages.send(self.too_many_listings()).await;
@@ -303,13 +326,10 @@ impl Responder {
         callers: &Callers,
         request: &StatesRequest,
     ) -> Result<Vec<Vec<u8>>, RpcResponse> {
-        if !self.admits(caller, request.proof) {
-            return Err(not_a_member());
-        }
+        let view = self.view_for(caller, request.proof)?;
         if !self.charge_list(caller, callers) {
             return Err(self.too_many_listings());
         }
-        let view = self.view.borrow().clone();
         let peers = stated(&view, self.clock.now().mono).take(request.max_entries as usize);
         Ok(peers.map(|peer| peer.encode()).collect())
     }
@@ -320,14 +340,11 @@ impl Responder {
         caller: PublicKey,
         request: &ForgetRequest,
     ) -> Result<Option<Vec<u8>>, RpcResponse> {
-        if !self.admits(caller, request.proof) {
-            return Err(not_a_member());
-        }
+        let view = self.view_for(caller, request.proof)?;
         if !self.access.is_operator(&caller) {
             return Err(not_an_operator("forget"));
         }
         let peer = request.node_id().map_err(malformed)?;
-        let view = self.view.borrow().clone();
         let known =
             stated(&view, self.clock.now().mono).find(|it| it.entry.announcement.node_id == peer);
         let was_known = self.operator_queue.forget(peer).await.ok_or_else(shutting_down)?;

@@ -1,8 +1,10 @@
-//! The handler of `ListPeers`, and the standing that says whether a table is complete.
+//! The handler of `ListPeers` and `ListAllPeers`, and the standing that says whether a table is complete.
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::{ErrorCode, IdRange, ListPeersRequest, RpcResponse, iroh_base::PublicKey};
+use id_proto::{
+    ErrorCode, IdRange, ListPeersRequest, NetworkTag, RpcResponse, iroh_base::PublicKey,
+};
 use irpc::channel::{SendError, mpsc};
 use tokio::time::{Instant, timeout};
 
@@ -24,8 +26,8 @@ pub(crate) const MAX_SYNC_ENTRIES: u32 = 65_536;
 /// How long a response waits for a table that is filling. Origin: a join takes a few round trips, and
 /// `id-cli` allows at least 5 s for a page.
 const FILL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum interval between checks during that wait, since the standing also depends on the time and
-/// on other tables. Origin: that at which clients poll the status.
+/// Maximum interval between checks during that wait, since the standing also depends on the time.
+/// Origin: that at which clients poll the status.
 const FILL_POLL: Duration = Duration::from_millis(100);
 
 impl Responder {
@@ -48,11 +50,15 @@ impl Responder {
 
     /// Waits briefly while the table is filling. Returns it, as an error if it still is.
     pub async fn filled_table(&self) -> Result<Arc<View>, Arc<View>> {
+        self.filled(|view| self.judge(view, |it| it.is_filling())).await
+    }
+
+    async fn filled(&self, is_filling: impl Fn(&View) -> bool) -> Result<Arc<View>, Arc<View>> {
         let (mut views, deadline) = (self.view.clone(), Instant::now() + FILL_TIMEOUT);
         let mut is_running = true;
         loop {
             let view = views.borrow_and_update().clone();
-            if !self.judge(&view, |it| it.is_filling()) {
+            if !is_filling(&view) {
                 return Ok(view);
             }
             if !is_running || Instant::now() >= deadline {
@@ -62,13 +68,10 @@ impl Responder {
         }
     }
 
-    pub(super) fn judge<T>(&self, table: &View, judge: impl FnOnce(Listing<'_>) -> T) -> T {
-        let handle = self.secrets.get();
-        let merged = handle.filter(|_| !self.is_merged).map(|it| it.view.borrow().clone());
+    pub(super) fn judge<T>(&self, view: &View, judge: impl FnOnce(Listing<'_>) -> T) -> T {
         let (channels, now) = (self.search_channels(), self.clock.now());
-        let (merged, secrets) =
-            (merged.as_deref().unwrap_or(table), handle.map(SecretsHandle::lock));
-        judge(Listing { table, merged, secrets: secrets.as_deref(), channels, now })
+        let secrets = self.secrets.get().map(SecretsHandle::lock);
+        judge(Listing { view, secrets: secrets.as_deref(), channels, now })
     }
 
     fn search_channels(&self) -> Channels {
@@ -76,35 +79,42 @@ impl Responder {
         Channels { gossip, dht_or_dns: dht || dns, mdns }
     }
 
+    /// Sends the peers under the caller's secret, and those that lag under one of its `former` tags.
     pub(super) async fn list_peers(
         &self,
         caller: PublicKey,
         callers: &Callers,
         request: ListPeersRequest,
+        former: &[NetworkTag],
         pages: mpsc::Sender<RpcResponse>,
     ) -> Result<(), SendError> {
-        if !self.admits(caller, request.proof) {
-            return pages.send(not_a_member()).await;
-        }
+        let (tag, whole) = (self.network.tag(), self.view.borrow().clone());
+        // The caller may be revoked while the response waits.
+        let table_of = |whole: &Arc<View>| {
+            whole
+                .under(tag, |it| former.contains(&it))
+                .filter(|_| self.admits(caller, request.proof))
+        };
+        let Some(view) = table_of(&whole) else { return pages.send(not_a_member()).await };
         if !self.charge_list(caller, callers) {
             return pages.send(self.too_many_listings()).await;
         }
-        let (view, max) = (self.view.borrow().clone(), request.max_entries as usize);
+        let max = request.max_entries as usize;
         let items = view.encoded_entries(IdRange::ALL, self.clock.now().mono).take(max);
         // Joining nodes sync from each other, and the owner's `revoke` watches the table fill.
         let accepts_partial =
             request.max_entries <= MAX_SYNC_ENTRIES || self.access.list().is_owner(&caller);
-        if accepts_partial || !self.judge(&view, |it| it.is_filling()) {
+        let is_filling = |whole: &View| {
+            whole.is_changing_for(tag, former) || self.judge(whole, |it| it.is_filling())
+        };
+        if accepts_partial || !is_filling(&whole) {
             return send_items(&pages, Ok(items)).await;
         }
         send_partial(&pages, items).await?;
-        let filled = self.filled_table().await;
-        // The caller may have been revoked meanwhile.
-        if !self.admits(caller, request.proof) {
-            return pages.send(not_a_member()).await;
-        }
+        let filled = self.filled(is_filling).await;
         let (Ok(later) | Err(later)) = &filled;
-        let rest = arrivals(&view, later, self.clock.now().mono)
+        let Some(later) = table_of(later) else { return pages.send(not_a_member()).await };
+        let rest = arrivals(&view, &later, self.clock.now().mono)
             .take(max.saturating_sub(1 + view.entries.len()));
         if filled.is_ok() {
             return send_items(&pages, Ok(rest)).await;

@@ -42,7 +42,7 @@ impl Responder {
         proof: Option<MembershipProof>,
     ) -> Result<Vec<Vec<u8>>, RpcResponse> {
         self.admit_local(caller, callers, proof)?;
-        let view = self.view.borrow().clone();
+        let view = self.view_for(caller.0, proof)?;
         let listed =
             self.routes.direct().into_iter().filter(|(peer, _)| view.entry(peer).is_some());
         Ok(listed.map(|(peer, addr)| PeerPath { peer, addr }.encode()).collect())
@@ -56,7 +56,7 @@ impl Responder {
         request: &RoutesRequest,
     ) -> Result<Vec<Vec<u8>>, RpcResponse> {
         self.admit_local(caller, callers, request.proof)?;
-        let view = self.secrets.get().map_or(&self.view, |it| &it.view).borrow().clone();
+        let view = self.view.borrow().clone();
         let Some(peer) = request.ping().map_err(malformed)? else {
             let listed = self.peer_routes().into_iter().filter(|it| view.entry(&it.0).is_some());
             return Ok(listed.map(|(peer, route)| encode(peer, route, None)).collect());

@@ -47,7 +47,6 @@ pub(crate) fn responder_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) ->
         features: Vec::new(),
         clock: Clock::start(),
         view: watch::channel(Arc::new(view)).1,
-        is_merged: false,
         client: None,
         channels: Reports::default(),
         #[cfg(feature = "daemon")]

@@ -5,6 +5,7 @@ mod imports;
 mod requests;
 mod snapshot;
 mod sync_pages;
+mod topics;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,9 +14,11 @@ use std::{
     time::Duration,
 };
 
-use futures::StreamExt;
-use id_client::Client;
-use id_proto::iroh_base::{EndpointAddr, PublicKey, RelayUrl};
+use futures::{StreamExt, future::join_all};
+use id_proto::{
+    NetworkTag, Seed,
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl},
+};
 use iroh_gossip::api::Event as GossipEvent;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -24,29 +27,33 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use self::requests::{Outcome, fetch_tags, if_admitted, probe, sync};
-pub(crate) use self::sync_pages::SyncPage;
+use self::{
+    requests::{Outcome, fetch_tags, if_admitted, probe, sync},
+    topics::{JoinedTopic, next_event},
+};
+pub(crate) use self::{
+    sync_pages::SyncPage,
+    topics::{Published, ServedSecrets},
+};
 use crate::{
+    bootstrap,
     core::{
-        AccessList, KeyringHint, PeerEvent, Role, View,
+        KeyringHint, PeerEvent, View,
         membership::{self, DialReason, Entry, Event, News, OwnFacts},
         overlay::{Core, Input, Output, Source},
     },
-    gossip::{self, Events, Notice, Topic, TopicCommand},
+    gossip::{self, Notice, TopicCommand},
     net::{Context, KeyringHints},
     rpc::{
-        networks::Networks,
+        Responder,
         operator::{Imported, Request},
     },
-    runtime::{EventSender, events::Subscribe},
+    runtime::{EventSender, Host, events::Subscribe},
     store::data_dir::DataDir,
 };
 
 /// Timeout of a probe. Origin: protocol.md.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay between sending a leave and closing the connections. Origin: a few continental round
-/// trips; iroh-gossip does not report when a message has been sent.
-const LEAVE_LINGER: Duration = Duration::from_millis(250);
 /// Delay before the peers are first saved. Origin: a joining node has the table by then.
 pub(crate) const FIRST_SAVE: Duration = Duration::from_secs(5);
 
@@ -57,14 +64,12 @@ pub(crate) enum Command {
     SetBlobCount(u64),
     /// An input that needs nothing but the core.
     Core(Box<Input<'static>>),
-    /// Try to join through peers from another of the node's networks.
-    Introduce(Vec<EndpointAddr>),
+    /// Like `Core`, and respond once views and access lists show the result.
+    Perform(Box<Input<'static>>, oneshot::Sender<()>),
     /// Send a notice to a neighbour.
     Notify(PublicKey, Notice),
     /// Forget a gone peer. The response is whether it was known.
     Forget(PublicKey, oneshot::Sender<bool>),
-    /// Replace the access list.
-    SetAccess(AccessList, oneshot::Sender<()>),
     /// Replace the bootstrap peers.
     SetBootstrap(Vec<EndpointAddr>, oneshot::Sender<()>),
     /// Set the relays that the endpoint may use.
@@ -104,16 +109,25 @@ pub(crate) struct Sources {
     pub(crate) operator_requests: mpsc::Receiver<Request>,
     /// Results of the bootstrap channels and of requests for tags.
     pub(crate) found: mpsc::Receiver<Input<'static>>,
-    pub(crate) topic: Option<Events>,
 }
 
 pub(crate) struct Actor {
+    /// The context of the secret in use, without its evidence.
     pub(crate) context: Context,
-    pub(crate) networks: Networks,
+    pub(crate) host: Arc<Host>,
     pub(crate) core: Core,
     pub(crate) facts: OwnFacts,
-    pub(crate) client: Client,
-    pub(crate) topic: Option<Topic>,
+    /// The configured name.
+    pub(crate) name: Option<String>,
+    pub(crate) topics: Vec<JoinedTopic>,
+    pub(crate) published: Published,
+    /// The parts of a topic that all secrets share.
+    pub(crate) responder: Responder,
+    pub(crate) bootstrap: bootstrap::Config,
+    pub(crate) seeds: watch::Receiver<Vec<Seed>>,
+    pub(crate) has_gossip: bool,
+    /// The tag under which the peers were last saved.
+    pub(crate) saved_as: NetworkTag,
     /// The endpoint's direct addresses.
     pub(crate) own_addrs: BTreeSet<SocketAddr>,
     /// The endpoint's configured relays, if known.
@@ -140,24 +154,22 @@ pub(crate) struct Actor {
     pub(crate) page_sender: mpsc::Sender<SyncPage>,
     /// The source of a sync that waits for a sample of its table, and the channel that resumes it.
     pub(crate) paused_sync: Option<(PublicKey, sync_pages::WantsMore)>,
-    /// The sender that requests for tags use.
+    /// The sender that bootstrap channels and requests for tags use.
     pub(crate) input_sender: mpsc::Sender<Input<'static>>,
     /// The recipient of hints about newer keyrings.
-    pub(crate) keyrings: Option<KeyringHints>,
+    pub(crate) keyrings: KeyringHints,
 }
 
 impl Actor {
     /// Runs until [`Command::Leave`], or until the handle is dropped. The `remembered` peers of the
-    /// last run are joined like bootstrap peers. `takes_over` is the size of a network to take over from.
+    /// last run are joined like bootstrap peers.
     pub(crate) async fn run(
         mut self,
-        first: Vec<membership::Effect>,
+        first: Vec<Output>,
         remembered: Vec<EndpointAddr>,
-        takes_over: Option<usize>,
         sources: Sources,
     ) {
-        self.perform_all(first.into_iter().map(Output::Effect).collect());
-        takes_over.into_iter().for_each(|n_peers| self.step(Input::TakeOver(n_peers)));
+        self.perform_all(first);
         let mut found =
             remembered.into_iter().map(|peer| Input::Found { peer, source: Source::Remembered });
         // The enrolment has chosen the peer to join through.
@@ -177,7 +189,7 @@ impl Actor {
         let mut addrs = self.context.own_addrs();
         loop {
             self.write_due().await;
-            if let Some(topic) = &mut self.topic {
+            for topic in self.topics.iter_mut().filter_map(|it| it.gossip.as_mut()) {
                 topic.send_queued().await;
             }
             let deadline =
@@ -188,10 +200,11 @@ impl Actor {
                     Some(command) => self.on_command(command).await,
                     None => return None,
                 },
-                event = next_event(&mut sources.topic) => {
-                    self.on_topic(event);
-                    self.on_queued(&mut sources.topic).await;
+                (tag, event) = next_event(&mut self.topics) => {
+                    self.on_topic(tag, event);
+                    self.on_queued().await;
                 }
+                Ok(()) = self.seeds.changed() => self.set_seeds(&self.seeds.borrow().clone()),
                 Some(page) = sources.pages.recv() => self.on_sync_page(page).await,
                 Some(request) = sources.operator_requests.recv(), if self.has_room_for_import() => match request {
                     Request::Import(import) => self.on_import(import),
@@ -231,23 +244,35 @@ impl Actor {
         self.perform_all(outputs);
     }
 
+    fn step_in<'a>(&mut self, tag: NetworkTag, input: impl Into<Input<'a>>) {
+        let outputs = self.core.handle_in(tag, input, self.context.clock.now());
+        self.perform_all(outputs);
+    }
+
     async fn on_command(&mut self, command: Command) {
         match command {
-            Command::SetName(name) => self.change(OwnFacts { name, ..self.facts.clone() }),
+            Command::SetName(name) => {
+                self.name = name;
+                self.rename();
+            }
             Command::SetBlobCount(blob_count) => {
                 self.change(OwnFacts { blob_count, ..self.facts.clone() });
             }
             Command::Core(input) => self.step(*input),
-            Command::Introduce(peers) => {
-                for peer in peers {
-                    self.context.addresses.found.note(peer.clone());
-                    self.step(Input::Found { peer, source: Source::Remembered });
+            Command::Perform(input, done) => {
+                self.step(*input);
+                if self.core.name(self.name.as_deref()) != self.facts.name {
+                    self.rename();
                 }
+                if self.members().news() == News::Peers {
+                    self.publish_view(self.context.clock.now().mono);
+                }
+                self.write_due().await;
+                let _ = done.send(());
             }
+            // The link in one topic may be about to close.
             Command::Notify(peer, notice) => {
-                if let Some(topic) = &mut self.topic {
-                    topic.command(TopicCommand::Notify(peer, notice));
-                }
+                self.command_all(|| TopicCommand::Notify(peer, notice.clone()))
             }
             Command::Forget(peer, done) => {
                 let was_known = self.members().is_gone(&peer);
@@ -255,12 +280,9 @@ impl Actor {
                 self.publish_view(self.context.clock.now().mono);
                 let _ = done.send(was_known);
             }
-            Command::SetAccess(list, done) => {
-                self.set_access(Arc::new(list)).await;
-                let _ = done.send(());
-            }
             Command::SetBootstrap(peers, done) => {
                 self.set_bootstrap(&peers);
+                self.resubmit();
                 let _ = done.send(());
             }
             Command::SetRelays(relays) => self.set_relays(relays),
@@ -271,22 +293,15 @@ impl Actor {
         }
     }
 
+    fn rename(&mut self) {
+        let name = self.core.name(self.name.as_deref());
+        warn_if_taken(self.name.as_deref(), name.as_deref());
+        self.change(OwnFacts { name, ..self.facts.clone() });
+    }
+
     fn change(&mut self, facts: OwnFacts) {
         self.facts = facts;
         self.step(Event::OwnChanged(self.facts.clone()));
-    }
-
-    /// Closes connections first, so that no message of a denied peer is processed afterwards.
-    async fn set_access(&mut self, list: Arc<AccessList>) {
-        // Every reload sets the lists, and should write nothing if they are the same.
-        if list != self.context.access.list() {
-            self.save_at = Duration::ZERO;
-        }
-        self.context.access.set(list.clone());
-        self.networks.update_access();
-        self.step(Event::AccessChanged(list));
-        self.publish_view(self.context.clock.now().mono);
-        self.write_due().await;
     }
 
     fn on_addr(&mut self, addr: &EndpointAddr) {
@@ -302,42 +317,44 @@ impl Actor {
     }
 
     /// Handles the events that are waiting, so that they share one view.
-    async fn on_queued(&mut self, events: &mut Option<Events>) {
-        let Some(events) = events else { return };
-        for n in 1..=events.len() {
-            events.try_recv().into_iter().for_each(|event| self.on_topic(event));
-            share_thread(n).await;
+    async fn on_queued(&mut self) {
+        let queued = self.topics.iter_mut().map(|it| (it.tag(), it.take_queued()));
+        for (tag, events) in queued.collect::<Vec<_>>() {
+            for (n, event) in (1..).zip(events) {
+                self.on_topic(tag, event);
+                share_thread(n).await;
+            }
         }
     }
 
-    fn on_topic(&mut self, event: gossip::Event) {
+    fn on_topic(&mut self, tag: NetworkTag, event: gossip::Event) {
         match event {
-            gossip::Event::Gossip(event) => self.on_gossip(event),
-            gossip::Event::Links(at, links) => self.step(Input::Links(at, links)),
+            gossip::Event::Gossip(event) => self.on_gossip(tag, event),
+            gossip::Event::Links(at, links) => self.step_in(tag, Input::Links(at, links)),
             gossip::Event::LinkLost(peer) => {
                 log_silence(peer, true);
-                self.step(Input::LinkLost(peer));
+                self.step_in(tag, Input::LinkLost(peer));
             }
-            gossip::Event::Notice(peer, notice) => self.on_notice(peer, notice),
+            gossip::Event::Notice(peer, notice) => self.on_notice(tag, peer, notice),
             gossip::Event::LimitReached => {
                 self.step(Input::LimitReached(self.context.endpoint.id()))
             }
         }
     }
 
-    fn on_gossip(&mut self, event: GossipEvent) {
+    fn on_gossip(&mut self, tag: NetworkTag, event: GossipEvent) {
         match event {
             GossipEvent::NeighborUp(peer) => {
                 info!(event = "neighbour_up", peer = %peer, "neighbour up");
-                self.step(Event::NeighbourUp(peer));
+                self.step_in(tag, Event::NeighbourUp(peer));
             }
             GossipEvent::NeighborDown(peer) => {
                 info!(event = "neighbour_down", peer = %peer, "neighbour down");
-                self.step(Event::NeighbourDown(peer));
+                self.step_in(tag, Event::NeighbourDown(peer));
             }
             GossipEvent::Received(message) => {
                 let (message, from) = (&message.content, message.delivered_from);
-                self.step(Event::Gossip { message, from });
+                self.step_in(tag, Event::Gossip { message, from });
             }
             GossipEvent::Lagged => self.step(Event::Lagged),
         }
@@ -345,15 +362,15 @@ impl Actor {
 
     fn on_task_ended(&mut self, ended: Result<Outcome, tokio::task::JoinError>) {
         match ended {
-            Ok(Outcome::Probed { peer, route, from, answer }) => {
+            Ok(Outcome::Probed { tag, peer, route, from, answer }) => {
                 self.context.routes.dialled(peer, route);
                 from.into_iter().for_each(|addr| self.context.routes.reached_at(peer, addr));
-                self.step(Event::Probed { peer, answer });
+                self.step_in(tag, Event::Probed { peer, answer });
             }
-            Ok(Outcome::Synced { peer, route, end }) => {
+            Ok(Outcome::Synced { tag, peer, route, end }) => {
                 // A failed sync reveals nothing about the route: the peer may have refused it.
                 route.into_iter().for_each(|route| self.context.routes.dialled(peer, Some(route)));
-                self.step(Event::Synced { peer, end });
+                self.step_in(tag, Event::Synced { peer, end });
             }
             Ok(Outcome::Reported) => {}
             Err(error) => warn!(%error, "a request's task failed"),
@@ -377,7 +394,8 @@ impl Actor {
             }
             Output::RequestTags(request) => {
                 let (inputs, access) = (self.input_sender.clone(), self.context.access.clone());
-                self.tasks.spawn(fetch_tags(self.client.clone(), request, inputs, access));
+                let client = self.dial_order(&request.source).swap_remove(0).0;
+                self.tasks.spawn(fetch_tags(client, request, inputs, access));
                 return;
             }
             Output::Silence { peer, is_silent } => return log_silence(peer, is_silent),
@@ -385,23 +403,34 @@ impl Actor {
                 let millis = length.as_millis() as u64;
                 return info!(event = "stalled", millis, "this node was paused or overloaded");
             }
-            command => return self.command_topic(command),
+            Output::In(tag, output) => return self.perform_in(tag, output),
+            Output::Topics(plans) => return self.set_topics(&plans),
+            Output::Disconnect(peer) => return self.command_all(|| TopicCommand::Disconnect(peer)),
+            Output::GraftAll => return self.command_all(|| TopicCommand::GraftAll),
+            Output::PollLinks(at) => return self.command_all(|| TopicCommand::Poll(at)),
         };
         match effect {
-            Effect::Broadcast(message) => self.broadcast(message),
             Effect::Probe(addr) => {
                 let time = self.members().dial_timeout(&addr.id);
                 let time = time.map_or(PROBE_TIMEOUT, |time| time.min(PROBE_TIMEOUT));
                 let addr = self.context.routes.with_last_addr(addr);
-                let client = self.client.clone().with_timeout(time);
+                let secrets = self.dial_order(&addr.id).into_iter();
+                let secrets = secrets.map(|(client, context)| (client.with_timeout(time), context));
                 let can_wait = self.members().is_dialled_for(&addr.id, DialReason::Unverified);
-                self.tasks.spawn(probe(client, self.context.clone(), addr, can_wait));
+                self.tasks.spawn(probe(secrets.collect(), addr, can_wait));
             }
             Effect::SyncFrom(peer) => {
-                let (page_sender, access) = (self.page_sender.clone(), self.context.access.clone());
-                let reconciler = self.members().reconciler(rand::random());
-                let syncing = sync(self.client.clone(), peer, reconciler, page_sender, access);
-                self.tasks.spawn(if_admitted(self.context.clone(), peer, Box::pin(syncing)));
+                let (tag, reconciler) = self.members().reconciler(rand::random());
+                let topic = self.topic(tag).unwrap_or(&self.topics[0]);
+                let (client, context) = (topic.client.clone(), topic.context.clone());
+                let syncing = sync(
+                    client,
+                    (tag, context.access.clone()),
+                    peer,
+                    reconciler,
+                    self.page_sender.clone(),
+                );
+                self.tasks.spawn(if_admitted(context, peer, Box::pin(syncing)));
             }
             Effect::Learned { entry, is_new } => self.learned(&entry, is_new),
             Effect::Forgotten { peer, reason } => {
@@ -412,19 +441,22 @@ impl Actor {
                 info!(event = "peer_removed", peer = %peer, reason, table_size, %network, "peer removed");
             }
             Effect::ReserveSeq(seq) => self.unreserved = Some(seq),
-            // `finish_import` reports verdicts, and the overlay consumes joins.
-            Effect::Judged(_) | Effect::Join(_) => {}
+            // `finish_import` reports verdicts, and the core turns the others into outputs for a topic.
+            Effect::Judged(_) | Effect::Join(_) | Effect::Broadcast(_) => {}
         }
     }
 
-    fn broadcast(&mut self, message: Vec<u8>) {
-        if let (Role::Member, Some(topic)) = (self.context.role, &mut self.topic) {
-            topic.broadcast(message);
-        }
+    /// Returns the secrets with which to dial `peer`, in order. There is at least one.
+    fn dial_order(&self, peer: &PublicKey) -> Vec<(id_client::Client, Context)> {
+        let topics =
+            self.members().topics_to_dial(peer).into_iter().filter_map(|tag| self.topic(tag));
+        let mut topics: Vec<_> = topics.filter(|it| it.context.access.admits(peer)).collect();
+        topics.extend(topics.is_empty().then(|| &self.topics[0]));
+        topics.into_iter().map(|it| (it.client.clone(), it.context.clone())).collect()
     }
 
     fn learned(&self, entry: &Arc<Entry>, is_new: bool) {
-        self.context.evidence.note_listed(&entry.announcement, &self.context.network);
+        self.note_listed(&entry.announcement);
         let addr = self.context.routes.with_last_addr(self.members().dialable(&entry.announcement));
         self.context.address_book.set_listed(entry, self.with_configured(addr));
         // Each hint wakes the task of the secrets, which then reads the whole table.
@@ -440,8 +472,15 @@ impl Actor {
         }
     }
 
+    /// Records that the author of an announcement has the id of that topic.
+    pub(crate) fn note_listed(&self, peer: &id_proto::SignedAnnouncement) {
+        if let Some(JoinedTopic { context, .. }) = self.topic(peer.network_tag) {
+            context.evidence.note_in_topic(peer.node_id, &context.network);
+        }
+    }
+
     fn note_keyring(&self, note: KeyringHint) {
-        let Some(notes) = &self.keyrings else { return };
+        let notes = &self.keyrings;
         // Hints from announcements repeat, and must leave room for the hints that come only once.
         if !matches!(note, KeyringHint::Has(..)) || notes.capacity() > notes.max_capacity() / 4 * 3
         {
@@ -459,13 +498,8 @@ impl Actor {
         self.saves.join_next().await;
         self.step(Event::Leaving);
         self.write_due().await;
-        if let Some(mut topic) = self.topic.take() {
-            topic.flush().await;
-            if !self.members().is_isolated() && self.context.role == Role::Member {
-                tokio::time::sleep(LEAVE_LINGER).await;
-            }
-            topic.shutdown().await;
-        }
+        let has_listeners = !self.members().is_isolated();
+        join_all(self.topics.drain(..).map(|it| it.close(has_listeners))).await;
     }
 }
 
@@ -476,18 +510,13 @@ async fn share_thread(n: usize) {
     }
 }
 
-fn log_silence(peer: PublicKey, is_silent: bool) {
-    info!(event = "neighbour_silence", %peer, is_silent, "neighbour silent, or heard again");
+/// Logs a warning if the node announces no name in place of the configured one.
+pub(crate) fn warn_if_taken(configured: Option<&str>, announced: Option<&str>) {
+    if let Some(name) = configured.filter(|_| announced.is_none()) {
+        warn!(target: topics::LOG_TARGET, event = "name_taken", name, "the roster reserves this name for another node");
+    }
 }
 
-/// Returns the next gossip event. Never completes if gossip is disabled or has ended.
-async fn next_event(topic: &mut Option<Events>) -> gossip::Event {
-    if let Some(events) = topic {
-        if let Some(event) = events.recv().await {
-            return event;
-        }
-        warn!("gossip has ended");
-        *topic = None;
-    }
-    std::future::pending().await
+fn log_silence(peer: PublicKey, is_silent: bool) {
+    info!(event = "neighbour_silence", %peer, is_silent, "neighbour silent, or heard again");
 }

@@ -1,6 +1,6 @@
 //! The configuration of a node.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
 use id_proto::{HostPort, Network, iroh_base::EndpointAddr};
@@ -10,7 +10,7 @@ use super::error::NodeError;
 use crate::store::blobs::BlobStore;
 use crate::{
     bootstrap::DhtBootstrap,
-    core::{Role, membership::MembershipConfig},
+    core::{Role, failure_detector::FailureTimeout, membership::MembershipConfig},
     net::AnnounceAddrs,
     store::data_dir::DataDir,
 };
@@ -103,6 +103,10 @@ impl NodeConfig {
 /// Returns the dial policy of a member of `network` that joins through `bootstrap`.
 pub(crate) fn address_policy(network: &Network, bootstrap: &[EndpointAddr]) -> AddressPolicy {
     bootstrap.iter().fold(AddressPolicy::new(network), AddressPolicy::open)
+}
+
+pub(crate) fn check_failure_timeout(timeout: Duration) -> Result<FailureTimeout, NodeError> {
+    FailureTimeout::new(timeout).ok_or(NodeError::OutOfBounds("failure_timeout"))
 }
 
 /// Checks that a node name is short enough and safe to print.

@@ -86,7 +86,6 @@ impl<H: ProtocolHandler> ProtocolHandler for MembersOnly<H> {
 pub struct Gate {
     /// The sender is dropped when the node stops.
     networks: watch::Receiver<Vec<Context>>,
-    /// The merged view, which changes with any network's.
     view: watch::Receiver<Arc<View>>,
     /// Peers in the table have their own limits, which strangers cannot exhaust.
     listed: Arc<Limits>,

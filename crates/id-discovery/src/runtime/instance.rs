@@ -1,11 +1,11 @@
-//! A node's running membership of one network.
+//! A node's running membership of one network, under all its secrets.
 
 mod start;
 
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    Network, Seed, Tags, Ticket,
+    Network, Seed, Ticket,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use tokio::{
@@ -17,59 +17,49 @@ use tracing::warn;
 
 pub(crate) use self::start::StartOptions;
 use super::{
-    actor::Command,
-    error::{NobodyMet, NodeError},
+    actor::{Command, ServedSecrets},
+    error::NobodyMet,
     events::{PeerEvents, Subscribe},
 };
 use crate::{
-    bootstrap::Channels,
-    core::{AccessList, View, failure_detector::FailureTimeout, overlay::Input},
+    core::{View, overlay::Input},
     net::{AnnounceAddrs, Context, address_book::LookupGuard, hosts::MAX_SEEDS},
-    rpc::{Responder, networks::Joined, operator::ReloadEnd},
+    rpc::Responder,
 };
 
 /// Timeout for leaving a network. Origin: the sum of the timeouts of its steps.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A setting that can change while a node runs.
-#[derive(Debug, Clone)]
-pub(crate) enum Change {
-    /// A validated name.
-    Name(Option<String>),
-    Tags(Tags),
-    Access(AccessList),
-    Bootstrap(Vec<EndpointAddr>),
-    Relays(Vec<RelayUrl>),
-    RememberGone(Duration),
-    FailureTimeout(FailureTimeout),
-}
-
-impl Change {
-    /// Validates a failure timeout.
-    pub(crate) fn failure_timeout(timeout: Duration) -> Result<Self, NodeError> {
-        let timeout = FailureTimeout::new(timeout).map(Self::FailureTimeout);
-        timeout.ok_or(NodeError::OutOfBounds("failure_timeout"))
-    }
-}
-
 /// The handle to the tasks of one network. Dropping it aborts them without sending a leave.
 #[derive(Debug)]
 pub(crate) struct Instance {
+    /// The context of the first secret, with the access list of the one in use.
     pub(crate) context: Context,
     commands: mpsc::Sender<Command>,
     subscriptions: mpsc::Sender<Subscribe>,
-    pub(crate) responder: Arc<Responder>,
-    joined: Joined,
+    pub(crate) served: watch::Receiver<ServedSecrets>,
+    /// The context of each served secret.
+    pub(crate) contexts: watch::Receiver<Vec<Context>>,
+    /// The configured name. The roster may overrule it.
+    pub(crate) name: watch::Sender<Option<String>>,
+    pub(crate) bootstrap: watch::Sender<Vec<EndpointAddr>>,
     /// The relays that the endpoint was configured with.
     relays: watch::Sender<Vec<RelayUrl>>,
-    channels: Channels,
+    seeds: watch::Sender<Vec<Seed>>,
     _lookup: LookupGuard,
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 impl Instance {
-    pub(crate) fn network(&self) -> &Network {
-        &self.context.network
+    /// Returns the networks of the secret in use, of the accepted ones, and of the removed ones that
+    /// are still served.
+    pub(crate) fn networks(&self) -> Vec<Network> {
+        self.served.borrow().iter().map(|it| it.responder.network.clone()).collect()
+    }
+
+    /// Returns the responder of the secret in use.
+    pub(crate) fn responder(&self) -> Arc<Responder> {
+        self.served.borrow()[0].responder.clone()
     }
 
     pub(crate) fn view(&self) -> Arc<View> {
@@ -85,7 +75,7 @@ impl Instance {
     }
 
     pub(crate) fn ticket(&self) -> Ticket {
-        let mut addr = self.context.own_addr();
+        let (mut addr, network) = (self.context.own_addr(), &self.responder().network);
         // Until the endpoint has a home relay, name a configured one: callers then try all of
         // theirs (`at_relays`).
         if addr.relay_urls().next().is_none()
@@ -93,46 +83,37 @@ impl Instance {
         {
             addr = addr.with_relay_url(relay.clone());
         }
-        let own = AnnounceAddrs::All.select(&addr, self.network().is_private());
+        let own = AnnounceAddrs::All.select(&addr, network.is_private());
         let addrs = self.context.addresses.advertised.prepend_to(own);
-        let hubs = self
-            .context
-            .addresses
-            .hubs
-            .hubs
-            .as_ref()
-            .map(id_client::Hubs::list)
-            .unwrap_or_default();
+        let hubs = self.context.addresses.hubs.hubs.as_ref();
+        let hubs = hubs.map(id_client::Hubs::list).unwrap_or_default();
         Ticket {
-            network_tag: self.network().tag(),
+            network_tag: network.tag(),
             peers: vec![id_proto::hub::Hub::ticket_addr(addr.id, &addrs, &hubs)],
             invitation: None,
         }
     }
 
-    pub(crate) async fn apply(&self, change: Change) {
-        match change {
-            Change::Name(name) => self.send(Command::SetName(name)).await,
-            Change::Tags(tags) => self.send(Input::Tags(tags)).await,
-            Change::Access(list) => drop(self.request(|done| Command::SetAccess(list, done)).await),
-            Change::Bootstrap(peers) => {
-                let peers = self.context.addresses.hubs.dialable(peers);
-                self.request(|done| Command::SetBootstrap(peers, done)).await;
-                self.channels.resubmit();
-            }
-            Change::Relays(relays) => {
-                self.relays.send_replace(relays.clone());
-                self.send(Command::SetRelays(relays)).await;
-            }
-            Change::RememberGone(time) => self.send(Input::RememberGone(time)).await,
-            Change::FailureTimeout(timeout) => self.send(Input::FailureTimeout(timeout)).await,
-        }
+    /// Replaces the configured name, which must be valid.
+    pub(crate) async fn set_name(&self, name: Option<String>) {
+        self.name.send_replace(name.clone());
+        self.send(Command::SetName(name)).await;
+    }
+
+    pub(crate) async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
+        self.bootstrap.send_replace(peers.clone());
+        let peers = self.context.addresses.hubs.dialable(peers);
+        self.request(|done| Command::SetBootstrap(peers, done)).await;
+    }
+
+    pub(crate) async fn set_relays(&self, relays: Vec<RelayUrl>) {
+        self.relays.send_replace(relays.clone());
+        self.send(Command::SetRelays(relays)).await;
     }
 
     pub(crate) fn set_seeds(&self, mut seeds: Vec<Seed>) {
         seeds.truncate(MAX_SEEDS);
-        self.context.evidence.set_seeds(&seeds);
-        self.channels.set_seeds(seeds);
+        self.seeds.send_replace(seeds);
     }
 
     /// Forgets a gone peer and returns whether it was known.
@@ -146,8 +127,9 @@ impl Instance {
         self.request(Command::Ping).await.is_some() && self.context.supervisor.failure().is_none()
     }
 
-    pub(crate) fn note_reload(&self, end: ReloadEnd) {
-        self.responder.reloads.note(end, self.context.clock.now().mono);
+    /// Passes an input to the core, and waits until views and access lists show its result.
+    pub(crate) async fn perform(&self, input: Input<'static>) {
+        self.request(|done| Command::Perform(input.into(), done)).await;
     }
 
     /// Broadcasts a leave and stops serving the network.
@@ -155,18 +137,22 @@ impl Instance {
         if timeout(LEAVE_TIMEOUT, self.request(Command::Leave)).await.is_err() {
             warn!("timed out sending the leave");
         }
-        self.joined.leave();
+        self.stop_serving();
+    }
+
+    fn stop_serving(&self) {
+        self.served.borrow().iter().for_each(|it| it.joined.leave());
     }
 
     /// Stops serving the network unless it is the endpoint's last, and returns whether it is.
     #[cfg(feature = "blobs")]
     pub(crate) fn end(&self) -> bool {
-        self.joined.end()
+        self.served.borrow().iter().any(|it| it.joined.end())
     }
 
     /// Stops at once, without a leave.
     pub(crate) fn abort(&self) {
-        self.joined.leave();
+        self.stop_serving();
         self.tasks.iter().for_each(AbortOnDropHandle::abort);
     }
 

@@ -103,27 +103,10 @@ fn dead_peer_does_not_prolong_a_handover() {
     check_seeds(0..1, History::overloaded);
 }
 
-/// The history that begins by revoking the only link between two groups behind NAT. The revoked
-/// host would accuse its neighbours, which docs/failure-detection.md states as a limit, so it crashes.
-const REVOKED_BRIDGE_SEED: u64 = 437;
-
-/// The history in which paused hosts of a large network miss a crash and two revocations. They
-/// report the crash only after their handover, which docs/failure-detection.md states as a limit.
-/// The sweep omits its revocations, and [`secret_changes`] runs both seeds unchanged.
-const MISSED_CRASH_SEED: u64 = 9978;
-
 #[test]
 #[ignore = "takes hours unless optimised; N is the number of histories, SEED the first seed"]
 fn histories_by_hand() {
-    check_seeds(seeds_by_hand(10_000), |seed| {
-        let mut history = History::generate(seed);
-        if seed == REVOKED_BRIDGE_SEED {
-            history.steps.insert(0, Step { fault: Fault::Crash, ..history.steps[0].clone() });
-        } else if seed == MISSED_CRASH_SEED {
-            history.steps.retain(|it| it.fault != Fault::Revoke);
-        }
-        history
-    });
+    check_seeds(seeds_by_hand(10_000), History::generate);
 }
 
 #[test]
@@ -209,7 +192,7 @@ fn spokes_return_to_a_hub_that_restarts() {
         let history = History { seed, rules: Rules::Public, layout, steps };
         let mut cluster = Cluster::new(&history);
         for until in [17, 50].map(Duration::from_secs) {
-            while cluster.networks.now < until {
+            while cluster.network.now < until {
                 cluster.tick();
             }
             for host in &mut cluster.hosts {
@@ -238,7 +221,7 @@ fn nodes_that_miss_a_leave_learn_of_it() {
             let steps = vec![Step::new(60.0, fault.clone(), hosts.clone(), length), leave];
             let history = History { seed, rules: Rules::Secret, layout: Layout::open(n), steps };
             let mut cluster = Cluster::new(&history);
-            while cluster.networks.now < history.end() + Duration::from_secs(90) {
+            while cluster.network.now < history.end() + Duration::from_secs(90) {
                 cluster.tick();
             }
             for (id, view) in cluster.hosts.iter().filter_map(|it| it.view()).enumerate() {

@@ -3,11 +3,16 @@
 mod first_release;
 mod outputs;
 
-use std::{collections::BTreeMap, num::NonZeroU64, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU64,
+    time::Duration,
+};
 
 use id_client::FailKind;
 use id_proto::{
-    PeerState, SignedAnnouncement, Tags, UnverifiedAnnouncement,
+    Network as NetworkKeys, NetworkTag, PeerState, SignedAnnouncement, Tags,
+    UnverifiedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
 use iroh_gossip::{TopicId, proto::PeerData};
@@ -67,8 +72,10 @@ pub(super) struct NodeParams {
     pub(super) seq_floor: u64,
     pub(super) remembered: Vec<SignedAnnouncement>,
     pub(super) known: Vec<(SignedAnnouncement, PeerState, Duration)>,
-    /// The size of the large network from which the node takes over.
-    pub(super) takes_over: Option<usize>,
+    /// The node's secret, unless it is the network's.
+    pub(super) keys: Option<NetworkKeys>,
+    /// Whether it models a release without roster updates and proofs of new secrets.
+    pub(super) is_earlier: bool,
     /// Whether the node keeps its [`Reports`].
     pub(super) has_reader: bool,
 }
@@ -84,7 +91,7 @@ impl NodeParams {
     }
 }
 
-/// The outputs of a node for the tasks that span its host's networks.
+/// The outputs of a node for the task that follows the secrets.
 #[derive(Default)]
 pub(super) struct Reports {
     pub(super) events: Vec<PeerEvent>,
@@ -94,36 +101,82 @@ pub(super) struct Reports {
 struct Inner {
     core: Core,
     first: Option<First>,
-    topic: Mesh,
-    topic_id: TopicId,
+    /// The one in use first.
+    topics: Vec<Topic>,
+    is_earlier: bool,
     started_at: Duration,
     clock_error: Duration,
     ticks_at: Duration,
-    rate_limiter: RateLimiter,
     reports: Option<Reports>,
 }
 
-/// A node's links, one per peer, and the frames queued for pending dials.
+/// A node's part of one topic.
+struct Topic {
+    tag: NetworkTag,
+    id: TopicId,
+    mesh: Mesh,
+    rate_limiter: RateLimiter,
+    /// The neighbours in other topics that have proved this one's secret.
+    proven: BTreeSet<Id>,
+}
+
+impl Topic {
+    fn new(
+        me: PublicKey,
+        keys: &NetworkKeys,
+        config: impl FnOnce(&mut mesh::Config),
+        rng: StdRng,
+        all: &Network,
+    ) -> Self {
+        let id = keys.gossip_topic().into();
+        let mut mesh = mesh::Config::new(id, all.is_private);
+        mesh.max_retained = all.max_retained.unwrap_or(mesh.max_retained);
+        config(&mut mesh);
+        let mesh =
+            Mesh::new(me, PeerData::new(vec![1; 20]), mesh, rng, tokio::time::Instant::now());
+        Self {
+            tag: keys.tag(),
+            id,
+            mesh,
+            rate_limiter: RateLimiter::default(),
+            proven: BTreeSet::new(),
+        }
+    }
+}
+
+/// A node's links, one per topic and peer, and the frames queued for pending dials.
 #[derive(Default)]
 pub(super) struct Links {
-    open: BTreeMap<Id, u64>,
-    waiting: BTreeMap<Id, Vec<Message>>,
+    open: BTreeMap<(NetworkTag, Id), u64>,
+    waiting: BTreeMap<(NetworkTag, Id), Vec<Message>>,
 }
 
 impl Links {
-    pub(super) fn to(&self, peer: Id) -> Option<u64> {
-        self.open.get(&peer).copied()
+    pub(super) fn to(&self, peer: Id) -> impl Iterator<Item = u64> + '_ {
+        self.open().filter(move |it| it.1 == peer).map(|it| it.2)
     }
 
-    pub(super) fn open(&self) -> impl Iterator<Item = (Id, u64)> + '_ {
-        self.open.iter().map(|(peer, link)| (*peer, *link))
+    pub(super) fn open(&self) -> impl Iterator<Item = (NetworkTag, Id, u64)> + '_ {
+        self.open.iter().map(|((tag, peer), link)| (*tag, *peer, *link))
+    }
+
+    fn of(&self, topic: NetworkTag) -> Vec<(Id, u64)> {
+        self.open().filter(|it| it.0 == topic).map(|(_, peer, link)| (peer, link)).collect()
+    }
+}
+
+impl World<'_> {
+    /// Returns the key of the link to `peer` in the current topic.
+    fn link(&self, peer: Id) -> (NetworkTag, Id) {
+        (self.network.topic, peer)
     }
 }
 
 impl Node {
     pub(super) fn new(id: Id, release: Release, params: NodeParams, all: &mut Network) -> Self {
         let (key, group, seed) = (super::key(id), all.nodes[id].group, all.rng.random());
-        let (network, facts, now) = (&all.keys, params.facts(), params.clock(all.now));
+        let network = &params.keys.clone().unwrap_or(all.keys.clone());
+        let (facts, now) = (params.facts(), params.clock(all.now));
         let NodeParams { started_at, clock_error, access, .. } = params;
         let mut config = MembershipConfig { access, ..MembershipConfig::new(network) };
         if release == Release::First {
@@ -134,29 +187,19 @@ impl Node {
         membership.begin_with_tags(params.tags, now);
         membership.remember(params.remembered, now);
         membership.begin_with_known(params.known, all.is_private, now);
-        params.takes_over.into_iter().for_each(|n_peers| membership.take_over(n_peers, now));
         let mut rng = StdRng::seed_from_u64(seed);
         let first = (release == Release::First).then(|| First::new(rng.random()));
-        let mut mesh = mesh::Config::new(network.gossip_topic().into(), all.is_private);
-        mesh.max_retained = all.max_retained.unwrap_or(mesh.max_retained);
-        if release == Release::First {
-            mesh.max_retained = 0;
-        }
+        let core = Core::new(membership, network.clone(), rng.random(), now.mono);
+        let config =
+            |it: &mut mesh::Config| it.max_retained *= usize::from(release != Release::First);
         let inner = Inner {
-            core: Core::new(membership, rng.random(), now.mono),
+            core,
             first,
-            topic: Mesh::new(
-                id,
-                PeerData::new(vec![1; 20]),
-                mesh,
-                rng,
-                tokio::time::Instant::now(),
-            ),
-            topic_id: network.gossip_topic().into(),
+            topics: vec![Topic::new(id, network, config, rng, all)],
+            is_earlier: params.is_earlier,
             started_at,
             clock_error,
             ticks_at: Duration::MAX,
-            rate_limiter: RateLimiter::default(),
             reports: params.has_reader.then(Reports::default),
         };
         let links = Links::default();
@@ -172,6 +215,40 @@ impl Node {
         self.inner.as_deref().expect("not a placeholder")
     }
 
+    /// Returns the tag of the secret in use, unless this is a placeholder.
+    pub(super) fn tag(&self) -> Option<NetworkTag> {
+        self.inner.as_ref().map(|it| it.topics[0].tag)
+    }
+
+    pub(super) fn topics(&self) -> Vec<NetworkTag> {
+        self.inner.iter().flat_map(|it| &it.topics).map(|it| it.tag).collect()
+    }
+
+    /// Returns the current topic, unless the node has left it.
+    fn topic(&mut self, world: &World<'_>) -> Option<&mut Topic> {
+        self.inner.as_mut()?.topics.iter_mut().find(|it| it.tag == world.network.topic)
+    }
+
+    /// Runs `act` with this topic as the current one.
+    pub(super) fn in_topic(
+        &mut self,
+        tag: NetworkTag,
+        world: &mut World<'_>,
+        act: impl FnOnce(&mut Self, &mut World<'_>),
+    ) {
+        let before = std::mem::replace(&mut world.network.topic, tag);
+        act(self, world);
+        world.network.topic = before;
+    }
+
+    fn in_each_topic(&mut self, world: &mut World<'_>, act: impl Fn(&mut Self, &mut World<'_>)) {
+        self.topics().into_iter().for_each(|tag| self.in_topic(tag, world, &act));
+    }
+
+    fn is_neighbour(&mut self, peer: &PublicKey, world: &World<'_>) -> bool {
+        self.topic(world).is_some_and(|it| it.mesh.neighbours().contains(peer))
+    }
+
     pub(super) fn members(&self) -> &Membership {
         self.inner().core.membership()
     }
@@ -184,8 +261,8 @@ impl Node {
         self.inner.as_mut().expect("not a placeholder").core.view()
     }
 
-    pub(super) fn own_announcement(&self) -> UnverifiedAnnouncement {
-        UnverifiedAnnouncement::decode(self.members().own_announcement().bytes()).expect("valid")
+    pub(super) fn own_announcement(&self, tag: NetworkTag) -> UnverifiedAnnouncement {
+        UnverifiedAnnouncement::decode(self.members().own_in(tag).bytes()).expect("valid")
     }
 
     /// Describes this node's state for `peer`.
@@ -234,9 +311,17 @@ impl Node {
 
     pub(super) fn leave(&mut self, world: &mut World<'_>) {
         self.step(Event::Leaving, world);
+        self.in_each_topic(world, Self::quit);
+    }
+
+    /// Leaves the current topic.
+    fn quit(&mut self, world: &mut World<'_>) {
         self.gossip(mesh::Input::Quit, world);
-        let links: Vec<_> = self.links.open().collect();
-        links.into_iter().for_each(|(peer, link)| world.close(peer, link));
+        for (peer, link) in self.links.of(world.network.topic) {
+            self.links.open.remove(&world.link(peer));
+            world.close(peer, link);
+        }
+        self.links.waiting.retain(|(tag, _), _| *tag != world.network.topic);
     }
 
     pub(super) fn clock(&self, world: &World<'_>) -> Now {
@@ -247,7 +332,8 @@ impl Node {
     pub(super) fn on_event(&mut self, event: SimEvent, world: &mut World<'_>) {
         match event {
             SimEvent::Message { from, link, message } if world.link_age(from, link).is_some() => {
-                let rules = FrameRules { topic: self.inner().topic_id, max_len: usize::MAX };
+                let Some(topic) = self.topic(world) else { return };
+                let rules = FrameRules { topic: topic.id, max_len: usize::MAX };
                 let frame = match wire::decode(rules, &message).expect("valid frame").0 {
                     // The first release tries every introduced peer, and ignores notices.
                     InboundFrame::ShuffleReply(it) if self.inner().first.is_some() => {
@@ -259,38 +345,49 @@ impl Node {
                 self.on_frame(world.key(from), frame, world);
             }
             SimEvent::Message { .. } => {}
-            SimEvent::Redial { peer, is_link: false, time_left } => world.probe(peer, time_left),
+            SimEvent::Redial { peer, is_link: false, time_left } => {
+                self.probe(peer, time_left, world)
+            }
             SimEvent::Redial { peer, time_left, .. } => {
-                if self.links.waiting.contains_key(&peer) {
+                if self.links.waiting.contains_key(&world.link(peer)) {
                     world.dial(peer, time_left);
                 }
             }
+            SimEvent::Shared { peer, link } => {
+                self.on_event(SimEvent::Dialled { peer, link: Some(link) }, world)
+            }
             SimEvent::Dialled { peer, link: Some(link) }
-                if !self.members().admits(&world.key(peer)) =>
+                if !self.members().admits_in(world.network.topic, &world.key(peer)) =>
             {
                 world.close(peer, link);
                 self.on_event(SimEvent::Dialled { peer, link: None }, world);
             }
             SimEvent::Dialled { peer, link: Some(link) } => {
-                let old = self.links.open.remove(&peer);
+                let old = self.links.open.remove(&world.link(peer));
                 let age = old.and_then(|old| world.link_age(peer, old));
-                if age > Some(CROSSED_DIAL_WINDOW) && !self.links.waiting.contains_key(&peer) {
+                if age > Some(CROSSED_DIAL_WINDOW)
+                    && !self.links.waiting.contains_key(&world.link(peer))
+                {
                     self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
                 }
-                self.links.open.insert(peer, link);
-                let waiting = self.links.waiting.remove(&peer).unwrap_or_default();
+                self.links.open.insert(world.link(peer), link);
+                let waiting = self.links.waiting.remove(&world.link(peer)).unwrap_or_default();
                 waiting.into_iter().for_each(|message| world.send(peer, link, message));
             }
             SimEvent::Dialled { peer, link: None } => {
-                self.links.waiting.remove(&peer);
-                if !self.links.open.contains_key(&peer) {
+                self.links.waiting.remove(&world.link(peer));
+                if !self.links.open.contains_key(&world.link(peer)) {
                     self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
                 }
             }
-            SimEvent::Closed { peer, link } if self.links.open.get(&peer) == Some(&link) => {
+            SimEvent::Closed { peer, link }
+                if self.links.open.get(&world.link(peer)) == Some(&link) =>
+            {
                 self.on_link_ended(peer, world);
             }
-            SimEvent::Retransmit { peer, link } if self.links.open.get(&peer) == Some(&link) => {
+            SimEvent::Retransmit { peer, link }
+                if self.links.open.get(&world.link(peer)) == Some(&link) =>
+            {
                 if !world.retransmit(peer, link) {
                     self.on_link_ended(peer, world);
                 }
@@ -318,23 +415,28 @@ impl Node {
 
     /// Applies the rate limit for unknown authors as the swarm does.
     fn on_frame(&mut self, from: PublicKey, frame: InboundFrame, world: &mut World<'_>) {
-        let inner = self.inner.as_mut().expect("not a placeholder");
         let InboundFrame::Statement { author: Some(author), .. } = &frame else {
             return self.gossip(mesh::Input::Frame(from, frame), world);
         };
         world.counts().copies += 1;
-        if inner.core.membership().has_entry(author) {
+        let is_known = self.members().has_entry(author);
+        let Some(topic) = self.topic(world) else { return };
+        if is_known {
             self.gossip(mesh::Input::Frame(from, frame), world);
-        } else if inner.topic.neighbours().contains(author)
-            || inner.rate_limiter.try_unknown_author(from, world.now())
+        } else if topic.mesh.neighbours().contains(author)
+            || topic.rate_limiter.try_unknown_author(from, world.now())
         {
             self.gossip(mesh::Input::Newcomer(from, frame), world);
         }
     }
 
-    /// Closes the link to a peer, if there is one.
+    fn probe(&self, peer: Id, timeout: Duration, world: &mut World<'_>) {
+        world.probe(peer, &self.members().topics_to_dial(&world.key(peer)), timeout);
+    }
+
+    /// Closes the link to a peer in the current topic, if there is one.
     pub(super) fn disconnect(&mut self, peer: Id, world: &mut World<'_>) {
-        if let Some(link) = self.links.to(peer) {
+        if let Some(link) = self.links.open.get(&world.link(peer)).copied() {
             world.close(peer, link);
             world.schedule(Duration::ZERO, SimEvent::Closed { peer, link });
         }
@@ -342,37 +444,45 @@ impl Node {
 
     /// Handles the end of a connection as `Swarm::on_ended` does.
     fn on_link_ended(&mut self, peer: Id, world: &mut World<'_>) {
-        self.links.open.remove(&peer);
-        let (peer, inner) = (world.key(peer), self.inner());
-        if inner.first.is_none() && inner.topic.neighbours().contains(&peer) {
+        self.links.open.remove(&world.link(peer));
+        let peer = world.key(peer);
+        if self.inner().first.is_none() && self.is_neighbour(&peer, world) {
             self.step(Input::LinkLost(peer), world);
         }
         self.gossip(mesh::Input::Disconnected(peer), world);
     }
 
     fn poll_links(&mut self, at: Duration, world: &mut World<'_>) {
-        for (peer, link) in self.links.open().collect::<Vec<_>>() {
-            let is_neighbour = self.inner().topic.neighbours().contains(&world.key(peer));
-            if !is_neighbour && world.link_age(peer, link) >= Some(LINK_IDLE_TIMEOUT) {
+        let tag = world.network.topic;
+        for (peer, link) in self.links.of(tag) {
+            if !self.is_neighbour(&world.key(peer), world)
+                && world.link_age(peer, link) >= Some(LINK_IDLE_TIMEOUT)
+            {
                 self.disconnect(peer, world);
             }
         }
+        let Some(topic) = self.inner().topics.iter().find(|it| it.tag == tag) else { return };
         let counters = |peer: &PublicKey| {
             let id = world.id(peer);
-            let link = self.links.open.get(&id);
+            let link = self.links.open.get(&(tag, id));
             let counters = link.map(|link| world.counters(id, *link)).unwrap_or_default();
-            let is_slow = self.inner().topic.neighbours().is_slow(peer);
-            (*peer, LinkCounters { is_slow, ..counters })
+            (*peer, LinkCounters { is_slow: topic.mesh.neighbours().is_slow(peer), ..counters })
         };
-        let links = self.members().neighbours().iter().map(counters).collect();
-        let round_trips = self.links.open().map(|(peer, _)| world.latency(peer) * 2).collect();
-        self.gossip(mesh::Input::RoundTrips(round_trips), world);
+        let linked =
+            self.members().neighbours().iter().filter(|it| self.members().is_linked_in(tag, it));
+        let links = linked.map(counters).collect();
+        let round_trips = self.links.of(tag).into_iter().map(|(peer, _)| world.latency(peer) * 2);
+        self.gossip(mesh::Input::RoundTrips(round_trips.collect()), world);
         self.step(Input::Links(at, links), world);
     }
 
     pub(super) fn step<'a>(&mut self, event: impl Into<Input<'a>>, world: &mut World<'_>) {
         let now = self.clock(world);
-        let effects = self.inner.as_mut().expect("not a placeholder").core.handle(event, now);
+        let effects = self.inner.as_mut().expect("not a placeholder").core.handle_in(
+            world.network.topic,
+            event,
+            now,
+        );
         self.perform_all(effects, world);
         self.first_release_search(world);
         self.schedule_tick(world);

@@ -25,17 +25,24 @@ pub(super) struct Response {
 impl Node {
     /// Runs all rounds against the peer's current table, and delivers the results after the last.
     pub(super) fn sync(&mut self, with: Id, world: &mut World<'_>) {
+        let tag = self.members().reconciler([0; 16]).0;
+        self.in_topic(tag, world, |node, world| node.sync_topic(with, world));
+    }
+
+    fn sync_topic(&mut self, with: Id, world: &mut World<'_>) {
         let after = world.handshake(with, 4, DIAL_TIMEOUT);
-        let Some(mut after) = after.filter(|_| world.network.nodes[with].is_alive) else {
+        let Some(mut after) = after.filter(|_| world.serves(with, world.network.topic)) else {
             return world.schedule(DIAL_TIMEOUT, SimEvent::Synced { with, response: None });
         };
-        let mut reconciler = self.members().reconciler(world.network.rng.random());
+        let (tag, mut reconciler) = self.members().reconciler(world.network.rng.random());
         if self.release() == Release::First || world.network.nodes[with].release() == Release::First
         {
             reconciler.on_unsupported();
         }
         let now = world.network.nodes[with].clock(world).mono;
-        let (view, mut response) = (world.network.nodes[with].view(), Response::default());
+        let view = std::sync::Arc::new(world.network.nodes[with].view());
+        let (view, mut response) =
+            (view.under(tag, |_| false).expect("it is served"), Response::default());
         let (mut len, mut n_rounds) = (0, 0);
         while let Some(request) = reconciler.next_request() {
             let items: Vec<_> = match &request {

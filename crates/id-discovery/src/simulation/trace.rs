@@ -4,7 +4,10 @@ use id_proto::GossipMessage;
 use iroh_gossip::api::Event as TopicEvent;
 
 use super::{World, presence::kind_of, tests::report};
-use crate::core::{membership::Effect, overlay::Output};
+use crate::core::{
+    membership::Effect,
+    overlay::{Output, TopicOutput},
+};
 
 impl World<'_> {
     pub(super) fn trace(&self, output: &Output) {
@@ -12,7 +15,7 @@ impl World<'_> {
             return;
         }
         let line = match output {
-            Output::Effect(Effect::Broadcast(bytes)) => match GossipMessage::decode(bytes) {
+            Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes) {
                 Ok(GossipMessage::Announce(it)) => Some(("announce", it.claimed().node_id)),
                 Ok(GossipMessage::Suspect(it)) => Some(("accuse", it.claimed().suspect)),
                 Ok(GossipMessage::Retract(it)) => Some(("retract", it.claimed().0.suspect)),
@@ -21,8 +24,13 @@ impl World<'_> {
             },
             Output::Effect(Effect::Probe(addr)) => Some(("dial", addr.id)),
             Output::Effect(Effect::SyncFrom(peer)) => Some(("sync", *peer)),
-            Output::Join(peer) => Some(("join", *peer)),
-            Output::RequestNeighbour(peer, _) => Some(("request", *peer)),
+            Output::In(_, TopicOutput::Join(peer)) => Some(("join", *peer)),
+            Output::In(_, TopicOutput::RequestNeighbour(peer, _)) => Some(("request", *peer)),
+            Output::Topics(plans) => Some((
+                ["1 topic", "2 topics", "3 topics", "4 topics", "more topics"]
+                    [plans.len().min(5) - 1],
+                self.key(self.me),
+            )),
             Output::Disconnect(peer) => Some(("disconnect", *peer)),
             Output::Silence { peer, is_silent: true } => Some(("silent", *peer)),
             Output::Silence { peer, is_silent: false } => Some(("heard", *peer)),

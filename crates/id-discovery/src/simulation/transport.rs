@@ -47,8 +47,6 @@ pub(super) struct Faults {
     /// One bit per one-way block: a packet is dropped if its sender and its receiver share one.
     pub(super) blocked_from: usize,
     pub(super) blocked_to: usize,
-    /// Whether its endpoint runs for the network of another secret, and so completes handshakes.
-    pub(super) has_endpoint: bool,
 }
 
 impl Faults {
@@ -97,8 +95,8 @@ impl End {
 impl Network {
     /// Silently ends the paths of a node's connections.
     pub(super) fn break_links(&mut self, id: Id) {
-        let own = self.nodes[id].links.open().map(|(_, link)| link);
-        for link in own.chain(self.nodes.iter().filter_map(|node| node.links.to(id))) {
+        let own = self.nodes[id].links.open().map(|(.., link)| link);
+        for link in own.chain(self.nodes.iter().flat_map(|node| node.links.to(id))) {
             self.ends[link as usize].iter_mut().for_each(|end| end.is_broken = true);
         }
     }
@@ -106,7 +104,7 @@ impl Network {
     /// Returns whether `peer` has a working connection to `id`.
     pub(super) fn are_linked(&self, id: Id, peer: Id) -> bool {
         let works = |end: &End| !end.is_broken && !end.is_closed;
-        self.nodes[peer].links.to(id).is_some_and(|it| self.ends[it as usize].iter().all(works))
+        self.nodes[peer].links.to(id).any(|it| self.ends[it as usize].iter().all(works))
     }
 }
 
@@ -253,7 +251,7 @@ impl World<'_> {
     pub(super) fn carries(&self, from: Id, to: Id) -> bool {
         let network = &self.network;
         let (sender, receiver) = (&network.faults[from], &network.faults[to]);
-        (network.nodes[to].is_alive || receiver.has_endpoint)
+        network.nodes[to].is_alive
             && network.are_connected(from, to)
             && !receiver.is_deaf
             && sender.blocked_from & receiver.blocked_to == 0

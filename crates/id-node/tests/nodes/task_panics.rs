@@ -19,7 +19,7 @@ use crate::{
 };
 
 const LIMIT: Duration = Duration::from_secs(10);
-const CRITICAL: [&str; 11] = [
+const CRITICAL: [&str; 10] = [
     "acceptor",
     "blob count",
     "blob store",
@@ -30,7 +30,6 @@ const CRITICAL: [&str; 11] = [
     "membership",
     "registration",
     "secrets",
-    "views",
 ];
 const RESTARTED: [&str; 7] =
     ["advertiser", "dht", "dht addresses", "dht client", "dns", "knocks", "relays"];

@@ -144,6 +144,11 @@ impl Search {
         Self { shows_address: false, ..self }
     }
 
+    /// Returns the tag of the secret whose peers are searched for.
+    pub(crate) fn tag(&self) -> id_proto::NetworkTag {
+        self.view.own.network_tag
+    }
+
     pub(super) fn records(&self) -> &Records {
         &self.records
     }

@@ -33,12 +33,20 @@ pub(crate) struct Restrictions {
     pub(crate) confined: BTreeSet<NetworkTag>,
     /// Empty unless a network is confined.
     pub(crate) members: BTreeSet<PublicKey>,
+    /// The nodes whose membership an operator has taken away. Empty unless a network is confined.
+    pub(crate) former: BTreeSet<PublicKey>,
     pub(crate) names: ReservedNames,
     /// The name that the roster gives this node.
     pub(crate) own_name: Option<String>,
 }
 
 impl Restrictions {
+    /// Returns the name to announce: the roster's, or else the configured one unless it is taken.
+    pub(crate) fn name_of(&self, me: &PublicKey, configured: Option<&str>) -> Option<String> {
+        let configured = configured.filter(|it| self.names.permits(me, Some(it)));
+        self.own_name.as_deref().or(configured).map(str::to_owned)
+    }
+
     /// Returns the configured access lists, narrowed for `network`.
     pub(crate) fn narrow(&self, configured: &AccessList, network: NetworkTag) -> AccessList {
         let mut list = configured.clone();
@@ -75,7 +83,9 @@ impl Secrets {
         let mut denied = self.denied();
         denied.extend(self.revoking_roster().map(|_| self.me));
         denied.extend(self.revoking_roster().iter().flat_map(|it| it.members(0)).map(|it| *it.0));
+        let former = roster.filter(|_| !confined.is_empty()).map(|it| it.former().keys());
         Restrictions {
+            former: former.into_iter().flatten().copied().collect(),
             denied,
             confined,
             members,
@@ -111,18 +121,6 @@ impl Secrets {
             }
             None => self.keyring.iter().chain(&self.rivals).any(|it| it.excluded.contains(key)),
         }
-    }
-
-    /// Returns whether an operator has taken away the membership of `node`, or its invitation.
-    pub(crate) fn was_removed(&self, node: &PublicKey) -> bool {
-        self.is_revoked(node)
-            || self.roster.as_ref().is_some_and(|it| it.former().contains_key(node))
-    }
-
-    /// Returns whether a peer from an old network may be remembered. After a compromise only
-    /// members may, since an attacker can invent peers.
-    pub(crate) fn is_credible(&self, peer: &PublicKey, now: u64) -> bool {
-        self.compromised().is_empty() || self.is_listed(peer, now)
     }
 
     /// Returns whether the roster, or else the keyring, lists `node` as a member.

@@ -452,9 +452,8 @@ fn revoked_node_stops_dialling_until_its_revocation_becomes_void() {
 #[test]
 fn secret_is_announced_as_unsaved_until_a_write_covers_it() {
     let mut node = node(1, "old");
-    let is_saved = |node: &Secrets, secret| {
-        node.announced_version(network(secret).tag()) != Some(Keyring::UNSAVED)
-    };
+    let is_saved =
+        |node: &Secrets, secret| !node.to_follow().unsaved.contains(&network(secret).tag());
     replace(&mut node, "second");
     assert!(is_saved(&node, "old") && !is_saved(&node, "second"));
     node.begin_save();
@@ -466,5 +465,5 @@ fn secret_is_announced_as_unsaved_until_a_write_covers_it() {
     assert!(is_saved(&node, "second") && !is_saved(&node, "third"));
     node.begin_save();
     node.end_save(true);
-    assert_eq!(node.announced_version(network("third").tag()), Some(node.version()));
+    assert!(is_saved(&node, "third"));
 }

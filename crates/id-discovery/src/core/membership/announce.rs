@@ -1,13 +1,13 @@
 //! Signs this node's announcements, suspicions and leave.
 //!
 //! `schedule` decides when the next announcement is due, `seq` numbers it, and `jitter` keeps nodes
-//! out of step.
+//! out of step. Each [topic](super::topics) gets its own signature, over the same sequence number.
 
 pub(super) mod jitter;
 pub(super) mod schedule;
 pub(super) mod seq;
 
-use std::{num::NonZeroU64, time::Duration};
+use std::{num::NonZeroU64, ops::Range, time::Duration};
 
 use id_proto::{
     GossipMessage, Keyring, Leave, NetworkTag, PeerAnnouncement, Retraction, SignedAnnouncement,
@@ -18,7 +18,7 @@ use id_proto::{
 
 use self::{schedule::AnnounceSchedule, seq::Seq};
 use super::{
-    Effect, Event, Membership, MembershipConfig, Now, Outbox, Table,
+    Effect, Event, Membership, MembershipConfig, Now, Outbox, Table, Topic,
     table::duplicate::{Duplicates, Response},
 };
 use crate::core::{failure_detector::FailureTimeout, scale::JOIN_TIME};
@@ -54,19 +54,18 @@ pub(super) enum Audience {
     Responsive,
 }
 
+/// The topics of a statement about a peer, each with the sequence number of its announcement there.
+type Subjects = [(NetworkTag, u64)];
+
 /// The source of all statements that this node signs.
 #[derive(Debug)]
 pub(super) struct Announcer {
     signer: Signer,
     min_interval: Duration,
     max_received_per_sec: NonZeroU64,
-    /// The current announcement.
-    own: SignedAnnouncement,
-    /// The announcement that peers hold. `own` is newer while a change waits for the rate limit.
-    last_broadcast: SignedAnnouncement,
-    /// The watchers in `last_broadcast`, which each poll of the links needs.
-    named: Option<Watchers>,
-    /// The peers that a takeover awaits. They count for the interval, or all of them would repeat
+    /// One for each topic, in their order.
+    voices: Vec<Voice>,
+    /// The peers that a restart awaits. They count for the interval, or all of them would repeat
     /// their announcements at that of an empty network.
     pub(super) n_expected: usize,
     seq: Seq,
@@ -77,6 +76,43 @@ pub(super) struct Announcer {
     /// While the first announcement waits for lasting neighbours: the peer that forwarded the join.
     forwarder: Option<PublicKey>,
     is_leaving: bool,
+}
+
+/// This node's announcements in one topic.
+#[derive(Debug)]
+struct Voice {
+    claims: Claims,
+    /// The current announcement.
+    own: SignedAnnouncement,
+    /// The announcement that peers hold. `own` is newer while a change waits for the rate limit.
+    last_broadcast: SignedAnnouncement,
+    /// The watchers in `last_broadcast`, which each poll of the links needs.
+    named: Option<Watchers>,
+    /// When to announce the node in this topic alone, after its first links there.
+    enter_at: Option<Duration>,
+}
+
+/// The contents of the next announcement that depend on its topic.
+#[derive(Debug, Clone, Copy)]
+struct Claims {
+    tag: NetworkTag,
+    /// The version of the network's keyring that this node holds.
+    keyring: Option<u64>,
+    /// `None` without gossip.
+    watchers: Option<Watchers>,
+}
+
+impl Voice {
+    fn new(claims: Claims, own: SignedAnnouncement) -> Self {
+        Self { claims, last_broadcast: own.clone(), named: own.watchers(), own, enter_at: None }
+    }
+
+    fn broadcast(&mut self, is_urgent: bool, out: &mut Outbox) {
+        (self.last_broadcast, self.named) = (self.own.clone(), self.own.watchers());
+        self.enter_at = None;
+        out.stats.announced += 1;
+        out.broadcast(self.claims.tag, GossipMessage::announce(&self.own), is_urgent);
+    }
 }
 
 impl Announcer {
@@ -90,21 +126,18 @@ impl Announcer {
     ) -> Self {
         let signer = Signer {
             key,
-            network_tag: config.network_tag,
             agent: config.agent.clone(),
             facts,
             tags: Tags::default(),
-            keyring: None,
             timeout: FailureTimeout::default(),
-            watchers: config.gossip.then(Watchers::default),
         };
+        let watchers = config.gossip.then(Watchers::default);
+        let claims = Claims { tag: config.network_tag, keyring: None, watchers };
         let mut seq = Seq::new(seq_floor);
-        let own = signer.sign(config.announce_interval, seq.next(now, out), now);
+        let own = signer.sign(claims, config.announce_interval, seq.next(now, out), now);
         Self {
-            last_broadcast: own.clone(),
-            named: own.watchers(),
+            voices: vec![Voice::new(claims, own)],
             n_expected: 0,
-            own,
             signer,
             min_interval: config.announce_interval,
             max_received_per_sec: config.max_received_per_sec,
@@ -117,21 +150,79 @@ impl Announcer {
         }
     }
 
+    /// Returns the voice in a topic, or the one in use if the node has left that topic.
+    fn voice(&self, tag: NetworkTag) -> &Voice {
+        self.voices.iter().find(|it| it.claims.tag == tag).unwrap_or(&self.voices[0])
+    }
+
+    fn voice_mut(&mut self, tag: NetworkTag) -> Option<&mut Voice> {
+        self.voices.iter_mut().find(|it| it.claims.tag == tag)
+    }
+
+    /// Returns the current announcement under the secret in use.
     pub(super) fn own(&self) -> &SignedAnnouncement {
-        &self.own
+        &self.voices[0].own
     }
 
-    pub(super) fn last_broadcast(&self) -> &SignedAnnouncement {
-        &self.last_broadcast
+    pub(super) fn own_in(&self, tag: NetworkTag) -> &SignedAnnouncement {
+        &self.voice(tag).own
     }
 
-    pub(super) fn named(&self) -> Option<Watchers> {
-        self.named
+    /// Returns the announcement that the peers in a topic hold.
+    pub(super) fn broadcast_in(&self, tag: NetworkTag) -> &SignedAnnouncement {
+        &self.voice(tag).last_broadcast
     }
 
-    /// Sets the watchers that the next announcement names.
-    pub(super) fn set_watchers(&mut self, watchers: Watchers) {
-        self.signer.watchers = self.signer.watchers.and(Some(watchers));
+    pub(super) fn named(&self, tag: NetworkTag) -> Option<Watchers> {
+        self.voice(tag).named
+    }
+
+    /// Returns whether an announcement in any topic names `peer` as a watcher.
+    pub(super) fn has_named(&self, peer: &PublicKey) -> bool {
+        self.voices.iter().any(|it| it.named.is_some_and(|named| named.contains(peer)))
+    }
+
+    /// Sets the watchers that the next announcement in a topic names.
+    pub(super) fn set_watchers(&mut self, tag: NetworkTag, watchers: Watchers) {
+        if let Some(named) = self.voice_mut(tag).and_then(|it| it.claims.watchers.as_mut()) {
+            *named = watchers;
+        }
+    }
+
+    pub(super) fn set_all_watchers(&mut self, watchers: Watchers) {
+        self.voices.iter_mut().flat_map(|it| &mut it.claims.watchers).for_each(|it| *it = watchers);
+    }
+
+    /// Signs an announcement for another topic. It claims no saved secret before [`Membership::set_keyring`].
+    pub(super) fn enter_topic(
+        &mut self,
+        tag: NetworkTag,
+        table: &Table,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        let claims = Claims { tag, keyring: Some(Keyring::UNSAVED), ..self.voices[0].claims };
+        let own = self.signer.sign(claims, self.interval(table), self.seq.next(now, out), now);
+        self.voices.push(Voice::new(claims, own));
+    }
+
+    /// Keeps the voices of these topics, in this order.
+    pub(super) fn order_by(&mut self, topics: &[Topic]) {
+        let rank = |voice: &Voice| topics.iter().position(|it| it.tag == voice.claims.tag);
+        self.voices.retain(|it| rank(it).is_some());
+        self.voices.sort_by_key(rank);
+    }
+
+    /// Schedules an announcement in one topic for `at`, unless one is due earlier.
+    pub(super) fn announce_in(&mut self, tag: NetworkTag, at: Duration) {
+        if let Some(voice) = self.voice_mut(tag) {
+            voice.enter_at = Some(voice.enter_at.map_or(at, |due| due.min(at)));
+        }
+    }
+
+    /// Returns whether that announcement is pending.
+    pub(super) fn is_entering(&self, tag: NetworkTag) -> bool {
+        self.voice(tag).enter_at.is_some()
     }
 
     pub(super) fn forwarder(&self) -> Option<PublicKey> {
@@ -150,19 +241,14 @@ impl Announcer {
         self.schedule.resume_by(at);
     }
 
-    /// Postpones the first broadcast until `at`, whatever else has ended its wait.
-    pub(super) fn await_turn(&mut self, at: Duration) {
-        self.schedule.await_turn(at);
-    }
-
     pub(super) fn announce_by(&mut self, at: Duration) {
         self.schedule.want(at);
     }
 
     /// Returns whether a recall of `seq` needs a response. A recent announcement may have crossed it.
-    pub(super) fn is_recalled(&self, seq: u64, now: Duration) -> bool {
+    pub(super) fn is_recalled(&self, tag: NetworkTag, seq: u64, now: Duration) -> bool {
         let is_recent = |at| now < at + self.signer.timeout.step();
-        seq >= self.last_broadcast.seq || !self.schedule.last_sent().is_some_and(is_recent)
+        seq >= self.broadcast_in(tag).seq || !self.schedule.last_sent().is_some_and(is_recent)
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -193,7 +279,7 @@ impl Announcer {
     /// Announces this node to its first neighbour. If that was isolated too, the
     /// [watchers](super::liveness::challenges) cause another announcement once a larger network is in reach.
     pub(super) fn on_first_neighbour(&mut self, peer: &PublicKey, now: Now) {
-        self.set_watchers([peer.into()].into_iter().collect());
+        self.set_all_watchers([peer.into()].into_iter().collect());
         self.schedule.want(now.mono);
     }
 
@@ -204,7 +290,10 @@ impl Announcer {
 
     /// Returns when [`Self::poll`] next has work to do.
     pub(super) fn next_due(&self) -> Duration {
-        self.schedule.next_due()
+        self.voices
+            .iter()
+            .filter_map(|it| it.enter_at)
+            .fold(self.schedule.next_due(), Duration::min)
     }
 
     /// Broadcasts an announcement if one is due. A change that must wait for the rate limit of
@@ -216,24 +305,35 @@ impl Announcer {
             let is_refutation = self.schedule.is_refuting();
             self.has_withheld = audience == Audience::Silent && !is_refutation;
             self.renew(table, now, out);
-            let seed = jitter::bits(&self.own.node_id) ^ self.own.seq;
+            let seed = jitter::bits(&self.own().node_id) ^ self.own().seq;
             let was_sent = audience != Audience::Nobody && !self.has_withheld;
             self.schedule.announced(self.interval(table), seed, was_sent, now);
             if !self.has_withheld {
-                (self.last_broadcast, self.named) = (self.own.clone(), self.own.watchers());
-                out.stats.announced += 1;
-                out.broadcast(GossipMessage::announce(&self.own), is_refutation);
+                self.voices.iter_mut().for_each(|it| it.broadcast(is_refutation, out));
             }
         } else if self.schedule.is_renewal_due(now) {
             self.renew(table, now, out);
         }
+        for at in 0..self.voices.len() {
+            let is_due = self.voices[at].enter_at.take_if(|due| now.mono >= *due).is_some();
+            if is_due && !self.duplicates.yields_to_duplicate(now.mono) {
+                self.sign(at..at + 1, table, now, out);
+                self.voices[at].broadcast(false, out);
+            }
+        }
     }
 
-    /// Signs a new announcement without broadcasting it.
+    /// Signs a new announcement for each topic, without broadcasting it.
     fn renew(&mut self, table: &Table, now: Now, out: &mut Outbox) {
-        let seq = self.seq.next(now, out);
-        self.own = self.signer.sign(self.interval(table), seq, now);
+        self.sign(0..self.voices.len(), table, now, out);
         self.schedule.renewed();
+    }
+
+    fn sign(&mut self, voices: Range<usize>, table: &Table, now: Now, out: &mut Outbox) {
+        let (seq, interval) = (self.seq.next(now, out), self.interval(table));
+        for voice in &mut self.voices[voices] {
+            voice.own = self.signer.sign(voice.claims, interval, seq, now);
+        }
         out.changed = true;
     }
 
@@ -253,63 +353,83 @@ impl Announcer {
         clamp_interval(self.min_interval.max(Duration::from_secs(by_budget)).max(by_timeout))
     }
 
-    /// Broadcasts a suspicion of the author of `of`, and returns it.
+    /// Broadcasts a suspicion of `peer` in the topics of `subjects`, and returns the first one.
     pub(super) fn suspect(
         &mut self,
-        of: &PeerAnnouncement,
+        peer: PublicKey,
+        subjects: &Subjects,
         now: Now,
         out: &mut Outbox,
     ) -> Suspicion {
-        let draft =
-            Suspicion { seq: self.seq.next(now, out), ..self.draft(of.node_id, of.seq, now) };
-        let signed = SignedSuspicion::sign(draft.clone(), &self.signer.key).expect("in bounds");
-        out.broadcast(GossipMessage::suspect(&signed), true);
+        let seq = self.seq.next(now, out);
+        for draft in self.drafts(peer, subjects, seq, now) {
+            let signed = SignedSuspicion::sign(draft, &self.signer.key).expect("in bounds");
+            out.broadcast(signed.network_tag, GossipMessage::suspect(&signed), true);
+        }
         out.suspicions.raised += 1;
-        draft
+        self.drafts(peer, subjects, seq, now).next().expect("a peer may be in the topic in use")
     }
 
     /// Broadcasts the retraction of a suspicion.
-    pub(super) fn retract(&mut self, of: &PeerAnnouncement, now: Now, out: &mut Outbox) {
+    pub(super) fn retract(
+        &mut self,
+        peer: PublicKey,
+        subjects: &Subjects,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let seq = self.seq.next(now, out);
-        self.send_retraction(Suspicion { seq, ..self.draft(of.node_id, of.seq, now) }, out);
+        self.drafts(peer, subjects, seq, now).for_each(|it| self.send_retraction(it, out));
     }
 
     /// Broadcasts a retraction that cancels no suspicion, but makes the peer announce itself.
-    pub(super) fn recall(&self, peer: PublicKey, seq: u64, now: Now, out: &mut Outbox) {
-        self.send_retraction(self.draft(peer, seq, now), out);
+    pub(super) fn recall(&self, peer: PublicKey, subjects: &Subjects, now: Now, out: &mut Outbox) {
+        self.drafts(peer, subjects, 0, now).for_each(|it| self.send_retraction(it, out));
     }
 
     fn send_retraction(&self, draft: Suspicion, out: &mut Outbox) {
+        let tag = draft.network_tag;
         let signed = SignedRetraction::sign(Retraction(draft), &self.signer.key);
-        out.broadcast(GossipMessage::retract(&signed.expect("in bounds")), true);
+        out.broadcast(tag, GossipMessage::retract(&signed.expect("in bounds")), true);
     }
 
-    fn draft(&self, suspect: PublicKey, suspect_seq: u64, now: Now) -> Suspicion {
-        let (node_id, network_tag) = (self.own.node_id, self.signer.network_tag);
-        let timestamp_secs = now.unix.as_secs();
-        Suspicion { node_id, timestamp_secs, suspect, suspect_seq, seq: 0, network_tag }
+    fn drafts(
+        &self,
+        suspect: PublicKey,
+        subjects: &Subjects,
+        seq: u64,
+        now: Now,
+    ) -> impl Iterator<Item = Suspicion> {
+        let (node_id, timestamp_secs) = (self.own().node_id, now.unix.as_secs());
+        subjects.iter().map(move |&(network_tag, suspect_seq)| Suspicion {
+            node_id,
+            timestamp_secs,
+            suspect,
+            suspect_seq,
+            seq,
+            network_tag,
+        })
     }
 
-    /// Stops announcing, without a leave.
-    pub(super) fn fall_silent(&mut self) {
-        self.is_leaving = true;
-    }
-
-    /// Broadcasts a leave.
+    /// Stops announcing, and broadcasts a leave in all topics.
     pub(super) fn leave(&mut self, now: Now, out: &mut Outbox) {
         self.is_leaving = true;
+        let tags: Vec<_> = self.voices.iter().map(|it| it.claims.tag).collect();
+        self.send_leave(&tags, now, out);
+    }
+
+    pub(super) fn send_leave(&mut self, tags: &[NetworkTag], now: Now, out: &mut Outbox) {
         // Peers would remove the duplicate, which is still running.
         if self.duplicates.yields_to_duplicate(now.mono) {
             return;
         }
-        let leave = Leave {
-            node_id: self.own.node_id,
-            timestamp_secs: now.unix.as_secs(),
-            seq: self.seq.next(now, out),
-            network_tag: self.signer.network_tag,
-        };
-        let signed = SignedLeave::sign(leave, &self.signer.key).expect("always in bounds");
-        out.broadcast(GossipMessage::leave(&signed), true);
+        let (node_id, timestamp_secs) = (self.own().node_id, now.unix.as_secs());
+        let seq = self.seq.next(now, out);
+        for &network_tag in tags {
+            let leave = Leave { node_id, timestamp_secs, seq, network_tag };
+            let signed = SignedLeave::sign(leave, &self.signer.key).expect("always in bounds");
+            out.broadcast(network_tag, GossipMessage::leave(&signed), true);
+        }
     }
 
     /// Returns whether `seq` is at most the last sequence number that this node used.
@@ -329,16 +449,17 @@ impl Announcer {
         self.seq.last = self.seq.last.max(theirs.seq);
         out.changed = true;
         let sent_at = self.schedule.last_sent();
-        match self.duplicates.on_announcement(theirs, &self.own, age, sent_at, now.mono) {
+        match self.duplicates.on_announcement(theirs, &self.voices[0].own, age, sent_at, now.mono) {
             Response::Answer => {
                 self.refute(now);
                 self.schedule.confirm_later(now);
             }
             Response::Yield(until) => {
                 self.schedule.hold(until);
-                let beacon =
-                    self.signer.sign(self.interval(table), theirs.seq.saturating_sub(1), now);
-                out.push(Effect::Broadcast(GossipMessage::announce(&beacon)));
+                let (claims, seq) =
+                    (self.voice(theirs.network_tag).claims, theirs.seq.saturating_sub(1));
+                let beacon = self.signer.sign(claims, self.interval(table), seq, now);
+                out.broadcast(claims.tag, GossipMessage::announce(&beacon), false);
             }
             Response::Ignore => {}
         }
@@ -348,7 +469,7 @@ impl Announcer {
     /// addresses.
     pub(super) fn is_duplicate_beacon(&self, theirs: &PeerAnnouncement, age: Duration) -> bool {
         self.duplicates.is_at(&theirs.addrs)
-            && theirs.addrs != self.own.addrs
+            && theirs.addrs != self.own().addrs
             && age < theirs.lifetime()
     }
 
@@ -367,7 +488,7 @@ impl Membership {
     pub(crate) fn on_forwarded(&mut self, by: PublicKey, now: Duration) {
         let has_run = self.lost().next().is_some() && !self.is_first_run();
         let is_new = !has_run && self.announcer.schedule.last_sent().is_none();
-        if is_new && self.announcer.forwarder.is_none() && self.takeover.is_none() {
+        if is_new && self.announcer.forwarder.is_none() && self.restart.is_none() {
             self.announcer.forwarder = Some(by);
             self.syncs.surge.on_own_join(now);
             self.announcer.schedule.defer(now + 2 * JOIN_TIME);
@@ -380,7 +501,7 @@ impl Membership {
 
     /// Replaces the announced tags.
     pub(crate) fn set_tags(&mut self, tags: Tags, now: Now) {
-        self.tags.retire(&self.announcer.own);
+        self.tags.retire(self.announcer.own());
         if std::mem::replace(&mut self.announcer.signer.tags, tags) != self.announcer.signer.tags {
             self.announcer.schedule.on_change(now);
             if self.is_private() {
@@ -399,24 +520,34 @@ impl Membership {
         self.take_effects()
     }
 
-    /// Sets the keyring version before the first broadcast, and before any caller reads the table.
-    pub(crate) fn begin_with_keyring(&mut self, version: u64, now: Now) -> Vec<Effect> {
-        self.announcer.signer.keyring = Some(version);
-        self.announcer.renew(&self.table, now, &mut self.out);
-        self.take_effects()
-    }
-
-    /// Returns the keyring version that this node announces.
+    /// Returns the newest keyring version that this node announces.
     pub(crate) fn keyring(&self) -> Option<u64> {
-        self.announcer.signer.keyring
+        self.announcer.voices.iter().filter_map(|it| it.claims.keyring).max()
     }
 
-    /// Sets the announced keyring version. It is broadcast at once only if `is_news` or if it
-    /// reports a save, because peers rate-limit each author.
-    pub(crate) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
-        let before = std::mem::replace(&mut self.announcer.signer.keyring, version);
-        if before != version && (is_news || before == Some(Keyring::UNSAVED)) {
-            self.announcer.schedule.on_change(now);
+    /// Sets the keyring version to announce in each topic. It is broadcast at once only if `is_news` or
+    /// if it reports a save, because peers rate-limit each author.
+    pub(crate) fn set_keyring(
+        &mut self,
+        version: impl Fn(NetworkTag) -> Option<u64>,
+        is_news: bool,
+        now: Now,
+    ) {
+        let announcer = &mut self.announcer;
+        for at in 0..announcer.voices.len() {
+            let voice = &mut announcer.voices[at];
+            let new = version(voice.claims.tag);
+            let before = std::mem::replace(&mut voice.claims.keyring, new);
+            if before != new && before == Some(Keyring::UNSAVED) {
+                // Queries must see the save, and so must the peers that are linked already.
+                let (tag, is_sent) = (voice.claims.tag, voice.enter_at.is_none());
+                announcer.sign(at..at + 1, &self.table, now, &mut self.out);
+                if is_sent && !self.topics[at].neighbours.is_empty() {
+                    announcer.announce_in(tag, now.mono);
+                }
+            } else if before != new && is_news {
+                announcer.schedule.on_change(now);
+            }
         }
         self.take_in(Event::Tick, now);
     }
@@ -436,37 +567,31 @@ fn clamp_interval(interval: Duration) -> Duration {
     interval.clamp(Duration::from_secs(min.into()), Duration::from_secs(max.into()))
 }
 
-/// The key, and the contents of the next announcement.
+/// The key, and the contents of the next announcement that all topics share.
 #[derive(Debug)]
 struct Signer {
     key: SecretKey,
-    network_tag: NetworkTag,
     agent: String,
     facts: OwnFacts,
     tags: Tags,
-    /// The version of the network's keyring that this node holds.
-    keyring: Option<u64>,
     timeout: FailureTimeout,
-    /// `None` without gossip.
-    watchers: Option<Watchers>,
 }
 
 impl Signer {
     /// Signs an announcement. Omits addresses that do not fit or that the protocol cannot encode.
-    fn sign(&self, interval: Duration, seq: u64, now: Now) -> SignedAnnouncement {
+    fn sign(&self, claims: Claims, interval: Duration, seq: u64, now: Now) -> SignedAnnouncement {
         let interval = clamp_interval(interval);
-        let Self { tags, keyring, watchers, key, .. } = self;
+        let (Self { tags, key, .. }, Claims { tag, keyring, watchers }) = (self, claims);
         let timeout = self.timeout.get();
-        let sign = |it| {
-            SignedAnnouncement::sign_with_watchers(it, tags, *keyring, timeout, *watchers, key)
-        };
+        let sign =
+            |it| SignedAnnouncement::sign_with_watchers(it, tags, keyring, timeout, watchers, key);
         let mut announcement = PeerAnnouncement {
             node_id: self.key.public(),
             name: self.facts.name.clone(),
             blob_count: self.facts.blob_count,
             timestamp_secs: now.unix.as_secs(),
             seq,
-            network_tag: self.network_tag,
+            network_tag: tag,
             // Rounded up, so that peers do not expect the next announcement too early.
             interval_secs: interval.as_secs() as u32 + u32::from(interval.subsec_nanos() > 0),
             addrs: Vec::new(),

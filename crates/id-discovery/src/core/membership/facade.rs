@@ -7,13 +7,14 @@ use std::{
 };
 
 use id_proto::{
-    GossipMessage, IdPrefix, PeerAnnouncement, SignedAnnouncement, Source, Statement,
+    GossipMessage, IdPrefix, NetworkTag, PeerAnnouncement, SignedAnnouncement, Source, Statement,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
 use super::{Entry, Membership, Moment, Now, Removal, RetryPriority, neighbours::FEW_NEIGHBOURS};
 use crate::core::{
-    at_relays,
+    AccessList, at_relays,
+    interface::{Output, TopicOutput},
     reconcile::Reconciler,
     scale::{LARGE, MeshPolicy},
 };
@@ -22,6 +23,19 @@ use crate::core::{
 const MAX_RELAYS: usize = 8;
 
 impl Membership {
+    pub(crate) fn me(&self) -> PublicKey {
+        self.me
+    }
+
+    pub(crate) fn access(&self) -> &Arc<AccessList> {
+        &self.access
+    }
+
+    /// Queues an action in a topic, after the outputs so far.
+    pub(crate) fn send(&mut self, tag: NetworkTag, output: TopicOutput) {
+        self.out.outputs.push(Output::In(tag, output));
+    }
+
     /// Returns the number of peers in the table.
     pub fn table_size(&self) -> usize {
         self.table.len()
@@ -81,24 +95,41 @@ impl Membership {
 
     /// Returns whether the rules for [large networks](crate::core::scale) apply.
     pub(crate) fn is_large(&self) -> bool {
-        self.table.len() > LARGE || self.announcer.forwarder().is_some() || self.takeover.is_some()
+        self.table.len() > LARGE || self.announcer.forwarder().is_some() || self.restart.is_some()
     }
 
-    pub(crate) fn mesh_policy(&self, now: Duration) -> MeshPolicy {
-        let (is_large, named) = (self.is_large(), self.announcer.named());
-        let is_named = |peer: &PublicKey| {
-            named.is_some_and(|it| it.contains(peer))
-                || self.entry(peer).is_some_and(|it| it.names(&self.me))
+    /// Returns the policy for the mesh of each topic.
+    pub(crate) fn mesh_policies(&self, now: Duration) -> Vec<(NetworkTag, MeshPolicy)> {
+        let is_large = self.is_large();
+        let policy = |topic: &super::Topic| {
+            let is_named = |peer: &PublicKey| {
+                self.announcer.named(topic.tag).is_some_and(|it| it.contains(peer))
+                    || self.entry_in(topic.tag, peer).is_some_and(|it| it.names(&self.me))
+            };
+            let is_filling = topic.filling_until.is_some();
+            MeshPolicy {
+                is_large,
+                is_in_handover: self.restart.is_some() || is_filling || topic.is_removed,
+                batch_time: self.syncs.surge.batch_time(self.table.len(), now),
+                is_strained: now < self.syncs.surge.strained_until() || is_filling && is_large,
+                pinned: topic
+                    .neighbours
+                    .iter()
+                    .copied()
+                    .filter(|it| is_large && is_named(it))
+                    .collect(),
+            }
         };
-        let pinned =
-            self.neighbours().iter().copied().filter(|it| is_large && is_named(it)).collect();
-        MeshPolicy {
-            is_large,
-            is_in_handover: self.takeover.is_some() || self.is_retiring(),
-            batch_time: self.syncs.surge.batch_time(self.n_surging(), now),
-            is_strained: now < self.syncs.surge.strained_until(),
-            pinned,
-        }
+        self.topics.iter().map(|it| (it.tag, policy(it))).collect()
+    }
+
+    /// Returns whether the node postpones optional dials, because it lacks processor time.
+    pub(crate) fn is_overloaded(&self, now: Duration) -> bool {
+        now < self.detector.health().overloaded_until()
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.announcer.is_leaving()
     }
 
     /// Returns whether gossip is on and the node is not leaving.
@@ -153,10 +184,13 @@ impl Membership {
         self.syncs.is_wanted(by)
     }
 
-    /// Returns the state with which to perform an [`super::Effect::SyncFrom`].
-    pub(crate) fn reconciler(&self, salt: [u8; 16]) -> Reconciler {
-        let all = self.table.iter().map(|entry| &entry.announcement).chain([self.announcer.own()]);
-        Reconciler::new(all.map(|it| (it.node_id, it.seq)), salt)
+    /// Returns the topic and the state with which to perform an [`super::Effect::SyncFrom`].
+    pub(crate) fn reconciler(&self, salt: [u8; 16]) -> (NetworkTag, Reconciler) {
+        let tag = self.syncs.topic().unwrap_or(self.tag());
+        let copies = self.topic(tag).into_iter().flat_map(|it| it.copies.values());
+        let held = self.table.iter().filter(|it| it.tag() == tag).chain(copies);
+        let all = held.map(|entry| &entry.announcement).chain([self.announcer.own_in(tag)]);
+        (tag, Reconciler::new(all.map(|it| (it.node_id, it.seq)), salt))
     }
 
     /// Returns the announced addresses that the address policy allows to dial.
@@ -178,8 +212,9 @@ impl Membership {
     /// table is rebroadcast here.
     pub(crate) fn note_other_part(&mut self, peer: PublicKey, now: Now) {
         self.syncs.want_from(peer, now.mono);
-        let own = self.table.get(&peer).map(|entry| GossipMessage::announce(&entry.announcement));
-        own.into_iter().for_each(|message| self.out.broadcast(message, false));
+        if let Some(entry) = self.table.get(&peer) {
+            self.out.broadcast(entry.tag(), GossipMessage::announce(&entry.announcement), false);
+        }
     }
 
     /// Has the healer redial the peers of an earlier run.
@@ -191,10 +226,6 @@ impl Membership {
                 self.lose(entry, RetryPriority::Answered, now.mono);
             }
         }
-    }
-
-    pub(crate) fn announce(&mut self, now: Now) {
-        self.announcer.refute(now);
     }
 
     /// Returns whether the node is isolated from peers that it knows.

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use id_client::FailKind;
 use id_proto::{
-    Suspicion, UnverifiedRetraction, UnverifiedSuspicion,
+    NetworkTag, Suspicion, UnverifiedRetraction, UnverifiedSuspicion,
     iroh_base::{EndpointAddr, PublicKey},
 };
 
@@ -51,7 +51,8 @@ impl Membership {
         // A hub has hundreds of neighbours, and each suspicion reaches every node.
         let is_needed = !self.suspicions.is_certain(&peer);
         let Some(entry) = entry.filter(|_| is_needed && self.may_accuse(now)) else { return };
-        let suspicion = self.announcer.suspect(&entry.announcement, now, &mut self.out);
+        let subjects = self.subjects(&peer, entry.announcement.seq);
+        let suspicion = self.announcer.suspect(peer, &subjects, now, &mut self.out);
         self.note_suspicion(&suspicion, now);
     }
 
@@ -61,22 +62,25 @@ impl Membership {
         if let Some(entry) =
             self.table.get(&peer).filter(|_| self.suspicions.is_by(&self.me, &peer))
         {
-            self.announcer.retract(&entry.announcement, now, &mut self.out);
+            let subjects = self.subjects(&peer, entry.announcement.seq);
+            self.announcer.retract(peer, &subjects, now, &mut self.out);
             self.note_retraction(peer, self.me, now);
         }
     }
 
     pub(super) fn admit_retraction(
         &mut self,
+        tag: NetworkTag,
         retraction: UnverifiedRetraction,
         from: PublicKey,
         now: Now,
     ) -> Result<(), Refusal> {
-        self.check_origin(retraction.claimed(), now)?;
+        self.check_origin(tag, retraction.claimed(), now)?;
         let Suspicion { node_id: by, suspect, suspect_seq, seq, .. } = retraction.claimed().0;
         // A recall: this node has missed the suspicion, and may have been removed.
-        let is_recall = seq == 0 || suspect_seq == self.announcer.own().seq;
-        if suspect == self.me && is_recall && self.announcer.is_recalled(suspect_seq, now.mono) {
+        let is_recall = seq == 0 || suspect_seq == self.announcer.own_in(tag).seq;
+        if suspect == self.me && is_recall && self.announcer.is_recalled(tag, suspect_seq, now.mono)
+        {
             self.check_signature(retraction, Provenance::Gossip(from), now)?;
             self.announcer.refute(now);
             return Ok(());
@@ -92,7 +96,9 @@ impl Membership {
             }
         }
         // A neighbour's removal is only a doubt here, which the response to its recall will end.
-        let disputed = self.alive_seq(&suspect).filter(|held| by == from && *held == suspect_seq);
+        let is_disputed =
+            |held: &u64| by == from && *held == suspect_seq && self.is_judged_in(tag, &suspect);
+        let disputed = self.alive_seq(&suspect).filter(is_disputed);
         let is_challenged = self.challenges.since(&suspect).is_some();
         if seq == 0 && (disputed.is_some() || is_challenged && self.is_large()) {
             self.check_signature(retraction, Provenance::Gossip(from), now)?;
@@ -111,6 +117,17 @@ impl Membership {
         Ok(())
     }
 
+    /// Withdraws the suspicions of denied nodes. A revoked node accuses the members that disconnect it.
+    pub(super) fn void_denied_suspicions(&mut self, now: Now) {
+        let denied = self
+            .suspicions
+            .accusations()
+            .filter(|(by, _)| *by != self.me && !self.access.admits(by));
+        for (by, peer) in denied.collect::<Vec<_>>() {
+            self.note_retraction(peer, by, now);
+        }
+    }
+
     fn note_retraction(&mut self, peer: PublicKey, by: PublicKey, now: Now) {
         if self.suspicions.retract(&peer, &by, now.mono) {
             self.transition(&peer, |this| this.on_refutation(peer, now.mono, now));
@@ -119,12 +136,13 @@ impl Membership {
 
     pub(super) fn admit_suspicion(
         &mut self,
+        tag: NetworkTag,
         suspicion: UnverifiedSuspicion,
         from: PublicKey,
         now: Now,
     ) -> Result<(), Refusal> {
         let claimed = suspicion.claimed();
-        self.check_origin(claimed, now)?;
+        self.check_origin(tag, claimed, now)?;
         let Suspicion { node_id: by, suspect, suspect_seq, .. } = *claimed;
         if suspect == self.me {
             self.check_signature(suspicion, Provenance::Gossip(from), now)?;
@@ -135,7 +153,9 @@ impl Membership {
         }
         // Older releases cannot refute a suspicion.
         let held = self.table.get(&suspect).filter(|entry| entry.release >= Release::Refuting);
-        let Some(held) = held else { return Err(Refusal::NotNewer) };
+        let Some(held) = held.filter(|_| self.is_judged_in(tag, &suspect)) else {
+            return Err(Refusal::NotNewer);
+        };
         let held_seq = held.announcement.seq;
         let is_outdated =
             Some(Record { seq: suspect_seq, state: State::Suspect }) < self.record(&suspect);
@@ -196,6 +216,7 @@ impl Membership {
         if let Some(payer) = self.challenges.payer(&peer) {
             self.budgets.give_back(&payer, Budget::Return);
         }
+        self.take_leave(&peer);
         self.challenges.on_response(&peer, now.mono);
         if let Some(delay) = self.suspicions.refute(&peer, at)
             && self.detector.health().is_healthy(now.mono)
@@ -224,12 +245,18 @@ impl Membership {
         }
     }
 
-    pub(super) fn on_probed(&mut self, peer: PublicKey, answer: ProbeResult, now: Now) {
+    pub(super) fn on_probed(
+        &mut self,
+        tag: NetworkTag,
+        peer: PublicKey,
+        answer: ProbeResult,
+        now: Now,
+    ) {
         let dial = self.dials.in_flight.remove(&peer).unwrap_or_default();
         // A denied peer, or one that answers with another id, counts as being in another network.
         let answer = answer.map_err(DialEnd::Failed).and_then(|answer| {
-            let (id, tag) = (answer.claimed().node_id, answer.claimed().network_tag);
-            let is_ours = id == peer && tag == self.config.network_tag && self.access.admits(&id);
+            let (id, claimed) = (answer.claimed().node_id, answer.claimed().network_tag);
+            let is_ours = id == peer && claimed == tag && self.admits_in(tag, &id);
             is_ours.then_some(answer).ok_or(DialEnd::OtherNetwork)
         });
         self.note_network(peer, answer.as_ref().err().copied());
@@ -272,7 +299,7 @@ impl Membership {
         }
         self.out.stats.probes_answered += 1;
         dial.payer.iter().for_each(|it| self.budgets.give_back(it, Budget::Dial));
-        self.admit_announcement(answer, Provenance::Dialled, Duration::ZERO, now);
+        self.admit_announcement(tag, answer, Provenance::Dialled, Duration::ZERO, now);
         // The handshake proves that the peer is alive, even if its announcement is not new.
         self.mark_verified(peer, now);
         self.transition(&peer, |this| this.on_refutation(peer, now.mono, now));
@@ -311,6 +338,7 @@ impl Membership {
         self.next_sweep = now.mono + self.config.sweep_interval();
         self.healer.keep(|_| true, now.mono);
         self.tombstones.expire(now);
+        self.expire_copies(now);
         self.budgets.expire(now.mono);
         self.audits.expire(now.mono);
         self.syncs.expire(now.mono);

@@ -1,4 +1,4 @@
-//! The neighbours in the gossip topic (HyParView's active view), and the state of their links.
+//! The neighbours in all gossip topics (HyParView's active view), and the state of their links.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use crate::core::failure_detector::FailureTimeout;
 
 /// Fewer neighbours than this may all be faulty, or the last ones before a partition. Origin: a
 /// guess; HyParView keeps five.
-pub(super) const FEW_NEIGHBOURS: usize = 3;
+pub(crate) const FEW_NEIGHBOURS: usize = 3;
 /// How long after its first neighbour a node accepts up to [`super::MembershipConfig::max_joining`]
 /// peers from one introducer. Origin: a table of 65,536 takes seconds, and the first neighbour may
 /// be just as new, so that another must be asked.

@@ -2,11 +2,16 @@
 
 use std::sync::Arc;
 
+use id_proto::NetworkTag;
+
 use super::{
     Effect, Refusal, Removal, RemovalReason, liveness::suspicions::SuspicionCounts,
     table::refusals::Refusals,
 };
-use crate::core::{PeerEvent, interface::Output};
+use crate::core::{
+    PeerEvent,
+    interface::{Output, TopicOutput},
+};
 
 /// How a view differs from the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,11 +44,11 @@ impl Outbox {
     }
 
     /// Queues a broadcast. An urgent one does not wait for a lazy link.
-    pub(super) fn broadcast(&mut self, message: Vec<u8>, is_urgent: bool) {
+    pub(super) fn broadcast(&mut self, tag: NetworkTag, message: Vec<u8>, is_urgent: bool) {
         if is_urgent && !self.outputs.iter().any(|it| matches!(it, Output::GraftAll)) {
             self.outputs.push(Output::GraftAll);
         }
-        self.push(Effect::Broadcast(message));
+        self.outputs.push(Output::In(tag, TopicOutput::Broadcast(message)));
     }
 
     /// Queues the events, except for peers that are held back until their tags arrive.
@@ -137,24 +142,6 @@ impl Stats {
         let refused = Refusal::ALL.iter().map(|r| (r.as_str().to_owned(), self.refused(*r)));
         counters.extend(refused);
         counters
-    }
-
-    /// Returns the sums of both sets of counters.
-    pub(crate) fn plus(mut self, other: &Self) -> Self {
-        self.announced += other.announced;
-        self.believed += other.believed;
-        self.syncs += other.syncs;
-        self.lagged += other.lagged;
-        self.probes_answered += other.probes_answered;
-        self.probes_failed += other.probes_failed;
-        self.verifications += other.verifications;
-        self.tag_requests += other.tag_requests;
-        self.tags_fetched += other.tags_fetched;
-        self.tags_over_budget += other.tags_over_budget;
-        self.removed_suspected += other.removed_suspected;
-        self.refused.iter_mut().zip(other.refused).for_each(|(own, other)| *own += other);
-        self.removed.iter_mut().zip(other.removed).for_each(|(own, other)| *own += other);
-        self
     }
 
     pub(super) fn count_refusal(&mut self, reason: Refusal) {

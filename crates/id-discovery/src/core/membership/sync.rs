@@ -15,10 +15,10 @@ use std::{
     time::Duration,
 };
 
-use id_proto::iroh_base::PublicKey;
+use id_proto::{NetworkTag, iroh_base::PublicKey};
 
-use self::digests::Digests;
-use super::{Neighbours, Release, SyncEnd, Table};
+use self::digests::{Digests, TableDigest};
+use super::{Neighbours, SyncEnd, Table};
 use crate::core::{Bucket, Rate, make_room, scale::Surge};
 
 /// The longest interval of the timer. Origin: a sync of equal tables then costs 30 B/s.
@@ -42,6 +42,7 @@ const ORDINARY: Rate = Rate { burst: 32, gap: Duration::from_millis(333) };
 /// The current or last sync.
 #[derive(Debug)]
 pub(super) struct Sync {
+    topic: NetworkTag,
     source: PublicKey,
     started_at: Duration,
     pub(super) first_entry_at: Option<Duration>,
@@ -73,7 +74,9 @@ pub(super) struct Syncs {
     /// The timer's deadline and its current interval.
     timer: Option<(Duration, Duration)>,
     arrivals: Bucket,
-    pub(super) digests: Digests,
+    pub(super) digests: BTreeMap<NetworkTag, Digests>,
+    /// Until when this node may list long-dead peers, after a pause or an isolation.
+    pub(super) recovering_until: Duration,
     pub(super) surge: Surge,
     /// Whether a sync is wanted from any source.
     is_wanted: bool,
@@ -102,10 +105,33 @@ impl Syncs {
         self.is_wanted = true;
     }
 
-    /// Withdraws the requests for syncs, because gossip has delivered the whole table.
-    pub(super) fn cancel(&mut self) {
-        self.is_wanted = false;
-        self.strangers.clear();
+    pub(super) fn enter_topic(&mut self, tag: NetworkTag) {
+        self.digests.entry(tag).or_default();
+    }
+
+    /// Sets the digest of this node's announcements in a topic.
+    pub(super) fn set_digest(&mut self, tag: NetworkTag, digest: TableDigest, now: Duration) {
+        self.digests.entry(tag).or_default().set_own(digest, now);
+    }
+
+    /// Syncs a topic from a new neighbour `at` this time, unless it sends a digest first.
+    pub(super) fn expect(&mut self, tag: NetworkTag, peer: PublicKey, at: Duration) {
+        self.digests.entry(tag).or_default().expect(peer, at);
+    }
+
+    /// Returns whether the peer says that it is recovering, if it has sent a digest on any link.
+    pub(super) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
+        self.digests.values().filter_map(|it| it.is_recovering(peer)).max()
+    }
+
+    /// Returns whether the neighbours hold more announcements in a topic than this node.
+    pub(super) fn is_behind(&self, tag: NetworkTag) -> bool {
+        self.digests.get(&tag).is_some_and(Digests::is_behind)
+    }
+
+    /// Returns the topic of the current or last sync.
+    pub(super) fn topic(&self) -> Option<NetworkTag> {
+        self.last.as_ref().map(|sync| sync.topic)
     }
 
     /// Requests a sync from a peer, once it is a neighbour.
@@ -118,7 +144,7 @@ impl Syncs {
     /// Resets the timer, because tables may differ.
     pub(super) fn reset_timer(&mut self, now: Duration) {
         self.timer = self.period.map(|_| (now + PERIOD / 150, PERIOD / 150));
-        self.digests.reset(now + PERIOD / 150);
+        self.digests.values_mut().for_each(|it| it.reset(now + PERIOD / 150));
     }
 
     /// Records a new peer from gossip. A lasting flood does not keep resetting the timer.
@@ -151,7 +177,6 @@ impl Syncs {
     /// Abandons the sync from a neighbour that went, since it may never respond.
     pub(super) fn neighbour_down(&mut self, peer: &PublicKey) {
         self.strangers.remove(peer);
-        self.digests.forget(peer);
         if let Some(sync) = self.in_flight(peer) {
             sync.end = Some(SyncEnd::Failed);
             self.is_wanted = true;
@@ -198,12 +223,15 @@ impl Syncs {
     ) -> BTreeSet<PublicKey> {
         let Some(sync) = self.in_flight(&peer) else { return BTreeSet::new() };
         sync.end = Some(end);
+        let topic = sync.topic;
         let is_whole = end == SyncEnd::Complete && sync.is_wanted();
         let (n_added, n_known, unlisted) =
             (sync.n_added, sync.n_known, std::mem::take(&mut sync.unlisted));
         // More peers than a flood adds in between, so a large table is spreading.
         let is_productive = n_added >= 2 * BATCH && sync.n_over_budget < n_added;
-        self.digests.on_sync_ended(&peer, n_added > 0, is_productive);
+        if let Some(digests) = self.digests.get_mut(&topic) {
+            digests.on_sync_ended(&peer, n_added > 0, is_productive);
+        }
         self.is_wanted |= end != SyncEnd::Complete;
         match end {
             SyncEnd::Complete => self.n_failures = 0,
@@ -225,14 +253,14 @@ impl Syncs {
         &self,
         neighbours: &Neighbours,
         table: &Table,
+        differing: impl Iterator<Item = (Duration, PublicKey)>,
         optional_at: Duration,
     ) -> Option<(Duration, PublicKey)> {
         let is_source =
             |peer: &PublicKey| neighbours.is_heard(peer) && !self.no_sources.contains_key(peer);
         let stranger = self.strangers.keys().copied().find(is_source);
         let (due, source) = stranger.map(|peer| (Duration::ZERO, peer)).or_else(|| {
-            let differing =
-                self.digests.differing(self.surge.until()).filter(|(_, peer)| is_source(peer));
+            let differing = differing.filter(|(_, peer)| is_source(peer));
             let (due, source) = differing.chain(self.next_in_turn(neighbours, table)).min()?;
             Some((due.max(optional_at), source))
         })?;
@@ -257,8 +285,8 @@ impl Syncs {
         let is_source = |peer: &PublicKey| !self.no_sources.contains_key(peer);
         let can_wait = |peer: &PublicKey| {
             interval < PERIOD
-                && (self.digests.release(peer) == Release::Watching
-                    || self.digests.is_expected(peer))
+                && (self.is_recovering(peer).is_some()
+                    || self.digests.values().any(|it| it.is_expected(peer)))
         };
         let sources = neighbours.heard().filter(is_source);
         let source =
@@ -271,8 +299,15 @@ impl Syncs {
     }
 
     /// Records the start of the sync that [`Self::next`] has returned.
-    pub(super) fn start(&mut self, source: PublicKey, table: &Table, now: Duration) {
-        let is_stranger = self.digests.on_sync_started(&source, now) && now >= self.surge.until();
+    pub(super) fn start(
+        &mut self,
+        topic: NetworkTag,
+        source: PublicKey,
+        table: &Table,
+        now: Duration,
+    ) {
+        let digests = self.digests.entry(topic).or_default();
+        let is_stranger = digests.on_sync_started(&source, now) && now >= self.surge.until();
         let is_merge = self.strangers.remove(&source).is_some() || is_stranger;
         let mut unlisted = BTreeSet::new();
         if let (Some((due, interval)), Some(period)) = (self.timer, self.period)
@@ -281,13 +316,15 @@ impl Syncs {
         {
             let interval = (interval * 3).max(now - due).min(period);
             self.timer = Some((now + interval, interval));
-            if self.digests.release(&source) < Release::Watching {
+            // A release that sends no digests does not recall the peers that it has removed.
+            if self.is_recovering(&source).is_none() {
                 unlisted.extend(table.iter().map(|entry| entry.node_id()));
             }
         }
         self.n_failures += u32::from(self.source().is_some());
         (self.is_wanted, self.is_hurried) = (false, false);
         self.last = Some(Sync {
+            topic,
             source,
             started_at: now,
             first_entry_at: None,

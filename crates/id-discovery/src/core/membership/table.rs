@@ -4,10 +4,12 @@
 //!
 //! The submodules decide what enters it. `admission` takes a statement through the cheap checks, the
 //! sender's `budgets`, the signature, and the precedence of its `record`. `tombstones` keep removed
-//! peers out, `refusals` explains, and `duplicate` handles another node with this node's key.
+//! peers out, `refusals` explains, and `duplicate` handles another node with this node's key. `copies`
+//! are a peer's announcements under further secrets.
 
 pub(super) mod admission;
 pub(super) mod budgets;
+mod copies;
 #[cfg(test)]
 pub(crate) mod decode_cache;
 pub(super) mod duplicate;

@@ -241,15 +241,6 @@ impl Membership {
         self.show_tags(announcement);
     }
 
-    /// Takes the sets that this node still lacks from the network whose secret was replaced.
-    pub(super) fn inherit_tags(&mut self, known: &SignedAnnouncement, now: Now) {
-        let lacking = self.table.get(&known.node_id).filter(|it| it.tags != TagState::Complete);
-        let complete = lacking.and_then(|it| it.announcement.with_tag_set(known.tag_set()?));
-        if let Some(complete) = complete.filter(|_| self.is_private()) {
-            self.adopt_tags(&complete, now);
-        }
-    }
-
     /// Stops concealing the sets that have been missing for too long. Their fetches continue.
     pub(super) fn expire_tags(&mut self, now: Now) {
         while let Some((.., peer)) = self.tags.deadlines.heads().min().filter(|it| it.0 <= now.mono)

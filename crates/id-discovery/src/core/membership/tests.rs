@@ -13,7 +13,6 @@ mod expiry;
 mod explanation;
 mod fixture;
 mod forgeries;
-mod handover;
 mod import;
 mod leave;
 mod missed_leaves;
@@ -27,11 +26,14 @@ mod sybil;
 mod sync;
 mod table;
 mod tags;
+mod topics;
 mod verification;
 
-use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
+use std::sync::Arc;
 
-use super::{Membership, liveness::healer::MAX_LOST};
+use id_proto::{NetworkTag, SignedAnnouncement};
+
+use super::{Entry, Membership, liveness::healer::MAX_LOST, sync::digests::TableDigest};
 
 impl Membership {
     /// Returns all counters by name, including those of suspicions.
@@ -46,16 +48,16 @@ impl Membership {
             .collect()
     }
 
-    pub(crate) fn own_announcement(&self) -> &SignedAnnouncement {
+    fn own_announcement(&self) -> &SignedAnnouncement {
         self.announcer.own()
+    }
+
+    pub(crate) fn own_in(&self, tag: NetworkTag) -> &SignedAnnouncement {
+        self.announcer.own_in(tag)
     }
 
     pub(crate) fn has_entry(&self, peer: &[u8; 32]) -> bool {
         self.table.get_by_bytes(peer).is_some()
-    }
-
-    pub(crate) fn admits(&self, peer: &PublicKey) -> bool {
-        self.access.admits(peer)
     }
 
     /// Asserts the invariants that hold after every event.
@@ -67,9 +69,24 @@ impl Membership {
         assert!(probes.count() <= self.config.max_probes && self.lost().count() <= MAX_LOST);
         self.suspicions.check_invariants();
         assert!(self.neighbours.silent().all(|peer| self.neighbours.contains(peer)));
-        let ids = self.table.iter().map(|entry| entry.node_id());
-        let add = |digest: super::TableDigest, id| digest.replace(&id, None, self.alive_seq(&id));
-        assert_eq!(ids.fold(Default::default(), add), self.digest);
+        for topic in &self.topics {
+            let held = self.table.iter().filter_map(|it| self.entry_in(topic.tag, &it.node_id()));
+            assert_eq!(held.clone().count(), topic.n_peers);
+            let alive = held.filter(|it| !self.suspicions.is_suspect(&it.node_id()));
+            let add = |digest: TableDigest, it: &Arc<Entry>| {
+                digest.replace(&it.node_id(), None, Some(it.announcement.seq))
+            };
+            assert_eq!(alive.fold(Default::default(), add), topic.digest);
+            assert!(
+                topic
+                    .copies
+                    .keys()
+                    .all(|it| self.entry(it).is_some_and(|it| it.tag() != topic.tag))
+            );
+            assert!(topic.leaves.keys().all(|it| self.table.contains(it)));
+            assert!(topic.neighbours.is_subset(self.neighbours()));
+        }
+        assert!(self.neighbours().iter().all(|it| self.link_to(it).is_some()));
         self.check_access();
         self.check_tags();
         self.out.refusals.check_invariants();

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
-use id_proto::{Source, iroh_base::PublicKey};
+use id_proto::{NetworkTag, Source, iroh_base::PublicKey};
 
 use super::{
     Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd, announce::jitter,
@@ -12,9 +12,15 @@ use super::{
 use crate::core::{AccessList, roster::ReservedNames, scale::JOIN_TIME};
 
 impl Membership {
-    pub(super) fn on_neighbour_up(&mut self, peer: PublicKey, now: Now) {
+    pub(super) fn on_neighbour_up(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {
+        let is_linked_elsewhere = self.link_to(&peer).is_some() && !self.is_linked_in(tag, &peer);
         // The connection is being closed, or gossip has accepted the peer anyway.
-        if !self.access.admits(&peer) {
+        let Some(topic) = self.topic_mut(tag).filter(|it| it.access.admits(&peer)) else { return };
+        topic.neighbours.insert(peer);
+        if self.topics.len() > 1 {
+            self.on_topic_link(tag, peer, now.mono);
+        }
+        if is_linked_elsewhere {
             return;
         }
         self.table.protect(peer);
@@ -25,7 +31,7 @@ impl Membership {
             self.announcer.on_first_neighbour(&peer, now);
             self.syncs.want();
         }
-        self.on_takeover_link(&peer, now.mono);
+        self.on_restart_link(&peer, now.mono);
         // The peer's first announcement may arrive before this event.
         let is_new = self.table.get(&peer).is_some_and(|entry| {
             entry.is_self_introduced()
@@ -40,7 +46,7 @@ impl Membership {
         let is_unknown = self.record(&peer).is_none() && !is_missing;
         if (is_new || is_unknown) && self.is_large() && self.neighbours.hears_any() {
             // It is usually a joiner, whose table is a copy of this one.
-            self.syncs.digests.expect(peer, now.mono + 2 * JOIN_TIME);
+            self.syncs.expect(tag, peer, now.mono + 2 * JOIN_TIME);
         } else if is_new || !self.hears(&peer, now.mono) {
             self.syncs.want_from(peer, now.mono);
         }
@@ -50,8 +56,10 @@ impl Membership {
         self.on_sign_of_life(&peer);
     }
 
-    pub(super) fn on_neighbour_down(&mut self, peer: PublicKey, now: Now) {
-        self.note_departure(&peer);
+    pub(super) fn on_neighbour_down(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {
+        if self.topic(tag).is_none() || !self.unlink(tag, &peer) {
+            return;
+        }
         if self.neighbours.answered_at(&peer).is_some() {
             self.out.push(Effect::Join(peer));
         }
@@ -62,10 +70,17 @@ impl Membership {
         }
     }
 
+    /// Removes the link to `peer` in one topic. Returns whether no other remains.
+    fn unlink(&mut self, tag: NetworkTag, peer: &PublicKey) -> bool {
+        self.out.changed |= self.topic_mut(tag).is_some_and(|it| it.neighbours.remove(peer));
+        self.syncs.digests.get_mut(&tag).into_iter().for_each(|it| it.forget(peer));
+        self.challenges.on_change();
+        self.link_to(peer).is_none()
+    }
+
     fn remove_neighbour(&mut self, peer: &PublicKey) {
         self.out.changed |= self.neighbours.remove(peer);
         self.detector.forget(peer);
-        self.challenges.on_change();
         self.syncs.neighbour_down(peer);
         if !self.configured.contains(peer) {
             self.table.unprotect(peer);
@@ -86,11 +101,12 @@ impl Membership {
         }
     }
 
-    pub(super) fn on_synced(&mut self, peer: PublicKey, end: SyncEnd, now: Now) {
+    pub(super) fn on_synced(&mut self, tag: NetworkTag, peer: PublicKey, end: SyncEnd, now: Now) {
         // The source may have removed these. It has probably not met a recently heard one yet.
         let recent = self.detector.timeout().step() * 5 * STAGE_STEPS;
         let unlisted = self.syncs.ended(peer, end, now.mono);
         let unlisted = unlisted.iter().filter_map(|peer| self.table.get(peer));
+        let unlisted = unlisted.filter(|it| it.tag() == tag);
         let doubtful = unlisted.filter(|it| it.heard.age(now.mono) >= recent);
         self.challenges.recall(doubtful.take(BATCH / 2), now);
         self.challenges.on_change();
@@ -124,24 +140,51 @@ impl Membership {
         }
     }
 
-    /// Removes denied peers and the entries that only they vouched for, since they may have been
-    /// denied for inventing peers. A sync then restores the entries that other peers know.
+    /// Applies the same access list to all topics.
     pub(super) fn on_access_changed(&mut self, access: Arc<AccessList>, now: Now) {
-        if self.access == access {
-            return;
+        self.topics.iter_mut().for_each(|it| it.access = access.clone());
+        if self.apply_access(access, &BTreeSet::new(), now) {
+            self.syncs.want();
+        }
+    }
+
+    /// Applies the topics' access lists, of which `access` admits the most. It removes denied peers
+    /// and the entries that only they vouched for, since they may have been denied for inventing peers.
+    /// `former` stay revoked, although `access` may admit them.
+    ///
+    /// Returns whether a sync may add peers: those that other nodes know, or that are admitted now.
+    pub(super) fn apply_access(
+        &mut self,
+        access: Arc<AccessList>,
+        former: &BTreeSet<PublicKey>,
+        now: Now,
+    ) -> bool {
+        if self.access == access && self.topics.len() == 1 {
+            return false;
         }
         let old = std::mem::replace(&mut self.access, access);
         self.out.changed = true;
-        let denied = self.neighbours().iter().filter(|peer| !self.access.admits(peer)).copied();
-        denied.collect::<Vec<_>>().iter().for_each(|peer| self.remove_neighbour(peer));
+        let links =
+            self.topics.iter().flat_map(|it| it.neighbours.iter().map(|peer| (it.tag, *peer)));
+        let denied: Vec<_> = links.filter(|(tag, peer)| !self.admits_in(*tag, peer)).collect();
+        for (tag, peer) in denied {
+            if self.unlink(tag, &peer) {
+                self.remove_neighbour(&peer);
+            }
+        }
         self.healer.keep(|peer| self.access.admits(peer), now.mono);
         if !self.is_revoked() {
-            self.presence.on_access_changed(&old, &self.access, now.mono);
+            self.presence.on_access_changed(&old, &self.access, former, now.mono);
         }
+        self.drop_copies(|this, it| !this.admits_in(it.tag(), &it.node_id()), now);
         for entry in self.table.iter().cloned().collect::<Vec<_>>() {
-            self.apply_access(&entry, now);
+            if self.confine(&entry, now) {
+                self.check_vouchers(&entry, now);
+            }
         }
-        self.syncs.want();
+        self.void_denied_suspicions(now);
+        // A new allow list vouches for all peers that stay.
+        old != self.access && (old.allow.is_some() || self.access.allow.is_none())
     }
 
     /// Removes the peers that announce a name which the roster reserves for another.
@@ -155,16 +198,16 @@ impl Membership {
         self.names = names;
     }
 
-    /// Removes an entry if its peer is denied, or if only a denied peer vouches for it.
-    fn apply_access(&mut self, entry: &Entry, now: Now) {
+    /// Removes an entry if only a denied peer vouches for it.
+    fn check_vouchers(&mut self, entry: &Entry, now: Now) {
         let peer = entry.node_id();
         let is_responder_admitted = match entry.source {
             Source::Told(by) => self.access.admits(&by),
             _ => true,
         };
-        let is_certain = self.is_certain(entry) || self.access.vouches_for(&peer);
+        let vouches = |it: &super::Topic| it.access.vouches_for(&peer);
+        let is_certain = self.is_certain(entry) || self.topics.iter().any(vouches);
         match self.access.admits(&entry.introducer) && is_responder_admitted {
-            _ if !self.access.admits(&peer) => self.remove(peer, Removal::Denied, now),
             true => {}
             false if is_certain => {
                 self.table.update(&peer, |it| (it.introducer, it.source) = (peer, Source::Gossip));

@@ -1,10 +1,10 @@
 //! Immutable snapshots of a membership, and the explanations that are derived from them.
 //!
-//! `presence` decides which state is shown for each peer, and why it is absent. `merge` unites the
-//! views of the networks that a node is in while its secret changes.
+//! `presence` decides which state is shown for each peer, and why it is absent. `topics` selects
+//! the part that the holders of one secret may read.
 
-pub(super) mod merge;
 pub(super) mod presence;
+mod topics;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use id_proto::{
     NextDial, PeerEntry, SignedAnnouncement, Source, Statement, Word, iroh_base::PublicKey,
 };
 
-use self::presence::PresenceSnapshot;
+use self::{presence::PresenceSnapshot, topics::TopicSnapshot};
 use super::{
     ConfiguredPeers, Entry, Share, Stats,
     liveness::{
@@ -42,7 +42,7 @@ pub struct View {
     pub own: SignedAnnouncement,
     /// The peers, sorted by node id.
     pub entries: Vec<Arc<Entry>>,
-    /// The neighbours in the gossip topic.
+    /// The neighbours in the gossip topic, or in any of them while the secret changes.
     pub neighbours: Vec<PublicKey>,
     /// Whether gossip is on, but no neighbour is responsive.
     pub isolated: bool,
@@ -159,10 +159,8 @@ impl View {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Knowledge {
     pub(super) is_private: bool,
-    /// Whether the network's secret was removed.
-    pub(super) is_superseded: bool,
-    /// When the node was last overloaded since then.
-    pub(crate) lagged_at: Option<Duration>,
+    /// Empty if the node is in one topic, and so are all its peers.
+    pub(super) topics: Vec<TopicSnapshot>,
     /// Until when peers join while this node is short of processor time.
     pub(crate) strained_until: Duration,
     pub(super) configured: ConfiguredPeers,

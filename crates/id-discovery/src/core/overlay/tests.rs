@@ -27,7 +27,7 @@ fn core() -> Core {
     let facts = OwnFacts { name: None, blob_count: 0, addrs: Vec::new() };
     let key = SecretKey::from_bytes(&[1; 32]);
     let (membership, _) = Membership::new(key, config, facts, 0, at(Duration::ZERO));
-    let mut core = Core::new(membership, 7, Duration::ZERO);
+    let mut core = Core::new(membership, Network::public(), 7, Duration::ZERO);
     core.handle(Input::Relays(vec![relay("a"), relay("b")]), at(Duration::ZERO));
     core
 }
@@ -126,6 +126,6 @@ fn leave_follows_a_graft_of_all_neighbours() {
     let position = |is_meant: fn(&Output) -> bool| outputs.iter().position(is_meant).unwrap();
     assert!(
         position(|it| matches!(it, Output::GraftAll))
-            < position(|it| matches!(it, Output::Effect(Effect::Broadcast(_))))
+            < position(|it| matches!(it, Output::In(_, super::TopicOutput::Broadcast(_))))
     );
 }

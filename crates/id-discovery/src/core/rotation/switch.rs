@@ -1,266 +1,277 @@
-//! Decides when to leave the network of an old secret, and how to find peers in a new one.
+//! Decides the steps of a change of the secret: which topics the node is in, and how it links in each.
+//!
+//! 1. A revocation *confines* the topics whose secret the revoked node may hold to the members.
+//! 2. The node enters the topic of a new secret, and proves that secret to its neighbours. Each link
+//!    is repeated there as soon as both ends have the secret, so no node has to join anew.
+//! 3. It leaves the topic of a removed secret once no peer needs it, or else at a deadline.
+//!
+//! No step adds or removes a member: the [table and the failure
+//! detector](crate::core::membership) are the same throughout.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use id_proto::{
-    PeerState, SignedAnnouncement, Watchers,
-    iroh_base::{EndpointAddr, PublicKey},
-};
-use rand::{Rng, RngExt};
+use id_proto::{Keyring, MembershipProof, Network, NetworkTag, iroh_base::PublicKey};
+use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 
 use crate::core::{
-    Now, View,
+    AccessList, Now,
     backoff::{Backoff, FIRST},
-    keyring::Secrets,
-    membership::{Entry, LINK_TIME, Tenure},
-    scale::LARGE,
+    interface::{Priority, TopicOutput},
+    keyring::Restrictions,
+    membership::{FEW_NEIGHBOURS, Membership, TopicPlan},
+    scale::{LINK_TIME, for_size},
 };
 
-/// Number of peers through which a network is joined. Origin: HyParView's passive view.
-const MAX_THROUGH: usize = 30;
-
-/// Maximum time to stay in an old network. Origin: a join takes two seconds, and more if peers
-/// switch later.
-const LEAVE_AFTER: Duration = Duration::from_secs(10);
-
-/// How long a node stays after all members have followed. Origin: they need its announcement in the
-/// new network, and a request for its tags, with a lost packet.
+/// How long a removed secret is served, unless its topic is confined. Origin: a keyring spreads
+/// within seconds, and the operator has confirmed before that all members have the new secret.
+const REMOVED_FOR: Duration = Duration::from_secs(10);
+/// How long a confined topic is kept for members that lag. They still serve the revoked node, so they
+/// are cut off in the end. Origin: a guess; far longer than a starved machine needs for a pull.
+const CONFINED_FOR: Duration = Duration::from_secs(300);
+/// How long a topic is kept after all peers have followed. Origin: they need this node's announcement
+/// in the new topic, with a lost packet.
 const LINGER: Duration = Duration::from_secs(3);
+/// The interval of reviews while there are several topics. Origin: a review reads the table.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Maximum time to wait for live members in an old network that serves no other node. Origin: after
-/// a revocation they fetch the secret hop by hop, perhaps under loss.
-const CONFINED_FOR: Duration = Duration::from_secs(40);
-
-/// How long a large network is given for the next member to follow. Origin: a surge delays a sync
-/// by up to 15 s.
-const PATIENCE_IF_LARGE: Duration = Duration::from_secs(20);
-
-/// How long the node's own overload counts as progress. The bound exists because a large old network
-/// is not repaired, and may list a peer that has died meanwhile. Origin: a guess.
-const MAX_OVERLOAD: Duration = Duration::from_secs(300);
-
-/// An action on the network at this index.
-#[derive(Debug)]
-pub(crate) enum SwitchStep {
-    /// Link it to these peers from the node's other networks.
-    Introduce(usize, Vec<EndpointAddr>),
-    /// Announce this node, for the members that joined later.
-    Announce(usize),
-    /// Pass its [`inheritance`] to the network in use, and leave it with this tenure.
-    Leave(usize, Tenure),
+/// The secrets that a node has to follow.
+#[derive(Debug, Clone)]
+pub(crate) struct Follow {
+    /// The networks of the secret in use and of the accepted ones.
+    pub(crate) wanted: Vec<Network>,
+    /// The keyring's version.
+    pub(crate) version: Option<u64>,
+    /// The secrets that a restart would lose.
+    pub(crate) unsaved: BTreeSet<NetworkTag>,
+    /// Whether this node is the first to have the keyring.
+    pub(crate) is_news: bool,
+    /// The peer that has delivered the keyring, unless it is a neighbour that proves new secrets.
+    pub(crate) source: Option<PublicKey>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Switch {
-    changed_at: Duration,
-    leave_at: Option<Duration>,
-    /// Since when the network in use lists all members of the old ones.
-    ready_since: Option<Duration>,
-    introductions: Backoff,
-    /// The fewest members so far that were only in an old network, and that were not in the new one.
-    fewest: Option<[usize; 2]>,
-    /// When one of these numbers last fell.
-    progressed_at: Option<Duration>,
+    me: PublicKey,
+    /// The secret in use, the accepted ones, and then the removed ones, the newest first.
+    joined: Vec<Joined>,
+    configured: Arc<AccessList>,
+    pub(crate) restrictions: Restrictions,
+    has_keyring: bool,
+    review_at: Duration,
+}
+
+/// A topic that the node is in.
+#[derive(Debug)]
+struct Joined {
+    network: Network,
+    removed_at: Option<Duration>,
+    /// Since when no peer has needed the topic of a removed secret.
+    vacated_at: Option<Duration>,
+    /// Paces the requests for links that proofs have not brought.
+    requests: Backoff,
+}
+
+impl Joined {
+    fn new(network: Network) -> Self {
+        Self { network, removed_at: None, vacated_at: None, requests: Backoff::default() }
+    }
+
+    fn tag(&self) -> NetworkTag {
+        self.network.tag()
+    }
 }
 
 impl Switch {
-    /// Records that the wanted networks may have changed.
-    pub(crate) fn on_change(&mut self, now: Duration) {
-        *self = Self { changed_at: now, ..Self::default() };
+    pub(crate) fn new(network: Network, members: &Membership) -> Self {
+        Self {
+            me: members.me(),
+            joined: vec![Joined::new(network)],
+            configured: members.access().clone(),
+            restrictions: Restrictions::default(),
+            has_keyring: false,
+            review_at: Duration::ZERO,
+        }
     }
 
-    /// Returns when to poll, unless a view changes first.
+    /// Returns when to call [`Self::poll`].
     pub(crate) fn due(&self) -> Option<Duration> {
-        self.leave_at.into_iter().chain(self.introductions.due()).min()
+        (self.joined.len() > 1).then_some(self.review_at)
     }
 
-    /// Returns the due steps for the networks with these `views`, the one in use first.
-    pub(crate) fn poll(
+    /// Replaces the operator's access lists.
+    pub(crate) fn configure(
         &mut self,
-        secrets: &Secrets,
-        views: &[Arc<View>],
-        rng: &mut impl Rng,
+        access: Arc<AccessList>,
+        members: &mut Membership,
         now: Now,
-    ) -> Vec<SwitchStep> {
-        let wanted = secrets.wanted();
-        let kept = views.iter().enumerate().filter(|(_, it)| wanted.has(it.own.network_tag));
-        let lacks_links = |view: &View| {
-            others(view, views).any(|it| {
-                view.isolated && !it.entries.is_empty()
-                    || unlisted(view, it, secrets, now).next().is_some()
-            })
+    ) {
+        if std::mem::replace(&mut self.configured, access) != self.configured {
+            self.apply(members, now);
+        }
+    }
+
+    /// Applies the revocations and reserved names of the roster or keyring.
+    pub(crate) fn restrict(&mut self, new: Restrictions, members: &mut Membership, now: Now) {
+        let old = std::mem::replace(&mut self.restrictions, new);
+        let new = &self.restrictions;
+        if (&old.denied, &old.confined, &old.members) != (&new.denied, &new.confined, &new.members)
+        {
+            self.apply(members, now);
+        }
+        if old.names != new.names {
+            members.reserve_names(new.names.clone(), now);
+        }
+    }
+
+    /// Enters the topics of new secrets, and marks the removed ones. Returns whether any is new.
+    pub(crate) fn follow(&mut self, follow: &Follow, members: &mut Membership, now: Now) -> bool {
+        let (mut old, mut entered) = (std::mem::take(&mut self.joined), Vec::new());
+        for network in &follow.wanted {
+            let known = old.iter().position(|it| it.tag() == network.tag());
+            entered.extend(known.is_none().then(|| network.tag()));
+            let joined = known.map_or_else(|| Joined::new(network.clone()), |at| old.remove(at));
+            self.joined.push(Joined { removed_at: None, vacated_at: None, ..joined });
+        }
+        for mut joined in old {
+            joined.removed_at.get_or_insert(now.mono);
+            self.joined.push(joined);
+        }
+        self.has_keyring = follow.version.is_some();
+        let version = |tag| match follow.unsaved.contains(&tag) {
+            true => Some(Keyring::UNSAVED),
+            false => follow.version,
         };
-        let missing: Vec<_> = kept.filter(|(_, view)| lacks_links(view)).collect();
-        let is_large = views.iter().any(|it| it.entries.len() > LARGE);
-        let delay = if is_large { LINK_TIME } else { FIRST };
-        self.introductions.observe(!missing.is_empty(), now.mono, delay);
-        let mut steps = Vec::new();
-        if self.introductions.due().is_some_and(|due| now.mono >= due) {
-            self.introductions.attempted(now.mono, rng.random());
-            steps.extend(missing.into_iter().map(|(at, view)| {
-                SwitchStep::Introduce(at, introductions(view, views, secrets, rng, now))
-            }));
-        }
-        let was_ready = self.ready_since.is_some();
-        for at in self.take_unwanted(secrets, views, is_large, now) {
-            let is_vacated = is_large && behind(&views[at], &views[0]).next().is_none();
-            steps.push(SwitchStep::Leave(
-                at,
-                if is_vacated { Tenure::Vacated } else { Tenure::Superseded },
-            ));
-        }
-        // In a large network, digests repair the gaps at less cost.
-        let is_newly_ready = self.ready_since.is_some() && !was_ready;
-        steps.extend((is_newly_ready && !is_large).then_some(SwitchStep::Announce(0)));
-        steps
-    }
 
-    /// Returns the networks to leave now. They are kept until the network in use has started, and
-    /// while members keep following it, or the node is overloaded.
-    fn take_unwanted(
-        &mut self,
-        secrets: &Secrets,
-        views: &[Arc<View>],
-        is_large: bool,
-        now: Now,
-    ) -> Vec<usize> {
-        let (wanted, new) = (secrets.wanted(), &views[0]);
-        let unwanted = (1..views.len()).filter(|at| !wanted.has(views[*at].own.network_tag));
-        let unwanted: Vec<_> = unwanted.collect();
-        if unwanted.is_empty() || new.own.network_tag != wanted.used.tag() {
-            self.leave_at = None;
-            return Vec::new();
-        }
-        let is_listed = |peer: &PublicKey| secrets.is_listed(peer, now.unix.as_secs());
-        let (mut n_behind, mut n_in_transit, mut n_unreached) = (0, 0, 0);
-        for old in unwanted.iter().map(|at| &views[*at]) {
-            // An isolated node would keep its suspects for as long as it stays.
-            let peers = behind(old, new).filter(|peer| !(old.isolated && old.is_suspected(peer)));
-            n_behind += peers.filter(is_listed).count();
-            let gone = old
-                .gone_unsorted()
-                .filter(|it| it.since.age(now.mono) + self.changed_at <= now.mono);
-            let gone = gone.map(|it| (it.entry.node_id(), it.state));
-            for (_, state) in gone.filter(|(it, _)| old.is_in_transit(it, new) && is_listed(it)) {
-                n_in_transit += 1;
-                // A large old network is not repaired, so a peer falls out of reach even if it is
-                // dead. That must not count as progress.
-                n_unreached += usize::from(is_large && state == PeerState::OutOfReach);
+        self.apply(members, now);
+        members.set_keyring(version, follow.is_news, now);
+        for tag in &entered {
+            for peer in members.neighbours().clone() {
+                self.prove(*tag, peer, members);
+            }
+            if let Some(source) = follow.source.filter(|_| !members.is_isolated()) {
+                members.send(*tag, TopicOutput::RequestNeighbour(source, Priority::High));
             }
         }
-        self.note_progress([n_behind + n_unreached, n_behind + n_in_transit], now.mono);
-        let is_waiting = n_behind > 0;
-        let is_ready = new.has_joined() && !is_waiting && n_in_transit == 0;
-        self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(now.mono));
-        // After a revocation, every unwanted network is confined to members.
-        let may_wait = secrets.was_compromised() && (is_waiting || is_ready);
-        let deadline = self.changed_at + if may_wait { CONFINED_FOR } else { LEAVE_AFTER };
-        let lagged_at = unwanted.iter().filter_map(|at| views[*at].knowledge.lagged_at).max();
-        let lagged_at = lagged_at.map(|at| at.min(self.changed_at + MAX_OVERLOAD));
-        let patience = if is_large { PATIENCE_IF_LARGE } else { LEAVE_AFTER };
-        let active_at = self.progressed_at.max(lagged_at);
-        let deadline = active_at.map_or(deadline, |at| deadline.max(at + patience));
-        let leave_at = self.ready_since.map_or(deadline, |since| deadline.min(since + LINGER));
-        self.leave_at = (now.mono < leave_at).then_some(leave_at);
-        if self.leave_at.is_some() { Vec::new() } else { unwanted }
+        !entered.is_empty()
     }
 
-    fn note_progress(&mut self, counts: [usize; 2], now: Duration) {
-        for (fewest, count) in self.fewest.get_or_insert(counts).iter_mut().zip(counts) {
-            if count < *fewest {
-                (*fewest, self.progressed_at) = (count, Some(now));
+    fn apply(&self, members: &mut Membership, now: Now) {
+        let plans = self.joined.iter().map(|it| TopicPlan {
+            network: it.network.clone(),
+            access: Arc::new(self.restrictions.narrow(&self.configured, it.tag())),
+            is_confined: self.restrictions.confined.contains(&it.tag()),
+            is_removed: it.removed_at.is_some(),
+        });
+        members.set_topics(plans.collect(), &self.restrictions.former, now);
+    }
+
+    /// Offers a new neighbour a link in each of the other topics.
+    pub(crate) fn on_new_neighbour(&self, peer: PublicKey, members: &mut Membership) {
+        self.joined.iter().for_each(|it| self.prove(it.tag(), peer, members));
+    }
+
+    /// Handles a neighbour's proof that it is in another topic.
+    pub(crate) fn on_proof(
+        &self,
+        peer: PublicKey,
+        proof: &MembershipProof,
+        members: &mut Membership,
+    ) {
+        let is_proved = |it: &&Joined| {
+            it.network.is_private() && it.network.admits(&peer, &self.me, Some(proof))
+        };
+        let Some(tag) = self.joined.iter().find(is_proved).map(Joined::tag) else { return };
+        members.send(tag, TopicOutput::Proven(peer));
+        match opens_link(&self.me, &peer) {
+            true => members.send(tag, TopicOutput::RequestNeighbour(peer, Priority::High)),
+            false => self.prove(tag, peer, members),
+        }
+    }
+
+    /// Proves a secret to a neighbour in another topic.
+    fn prove(&self, tag: NetworkTag, peer: PublicKey, members: &mut Membership) {
+        let joined = self.joined.iter().find(|it| it.tag() == tag && it.network.is_private());
+        let is_needed = !members.is_linked_in(tag, &peer) && members.admits_in(tag, &peer);
+        if let Some((joined, link)) = joined.zip(members.link_to(&peer)).filter(|_| is_needed) {
+            members.send(link, TopicOutput::Prove(peer, joined.network.prove(&self.me, &peer)));
+        }
+    }
+
+    /// Requests missing links, and leaves the topics whose time has come.
+    pub(crate) fn poll(&mut self, members: &mut Membership, rng: &mut StdRng, now: Now) {
+        if self.due().is_none_or(|due| now.mono < due) {
+            return;
+        }
+        self.review_at = now.mono + REVIEW_INTERVAL;
+        for joined in self.joined.iter_mut().filter(|it| it.removed_at.is_none()) {
+            joined.request_links(members, rng, now.mono);
+        }
+        let (n_joined, mut is_newest) = (self.joined.len(), true);
+        self.joined.retain_mut(|it| {
+            let Some(removed_at) = it.removed_at else { return true };
+            let (tag, is_needed) = (it.tag(), members.is_needed_by_a_peer(it.tag()));
+            let is_last = std::mem::take(&mut is_newest);
+            let is_vacated = !is_needed && (!is_last || members.has_moved());
+            it.vacated_at = is_vacated.then(|| it.vacated_at.unwrap_or(now.mono));
+            // In a series of changes, the newest of the old topics lingers for all.
+            let has_best_link =
+                members.neighbours().iter().any(|it| members.link_to(it) == Some(tag));
+            let is_spare = !is_last && !has_best_link;
+            let stays = match it.vacated_at {
+                _ if is_spare && !is_needed => false,
+                Some(at) => now.mono < at + LINGER,
+                None if self.restrictions.confined.contains(&tag) => {
+                    now.mono < removed_at + CONFINED_FOR
+                }
+                None => now.mono < removed_at + REMOVED_FOR || members.is_filling(),
+            };
+            // Peers that have followed a keyring need no leave, which would cost all a broadcast.
+            if !stays && (is_needed || !self.has_keyring) {
+                members.leave_topic(tag, now);
             }
+            stays
+        });
+        if self.joined.len() < n_joined {
+            self.apply(members, now);
         }
     }
 }
 
-/// Returns the number of peers from which a new network takes over, if the [rules for
-/// that](crate::core::membership) apply.
-pub(crate) fn takeover_size(view: &View) -> Option<usize> {
-    Some(view.entries.len()).filter(|n| *n > LARGE && view.has_joined())
+impl Joined {
+    /// Requests a link from a neighbour while the topic has few, since earlier releases do not respond
+    /// to a proof. Without any link it also tries another peer, which may have a secret that the
+    /// neighbours lack. The proofs for an overloaded node are probably in its own backlog.
+    fn request_links(&mut self, members: &mut Membership, rng: &mut StdRng, now: Duration) {
+        let (tag, n_links) = (self.tag(), members.heard_in(self.tag()).count());
+        let is_promising = |peer: &PublicKey| {
+            let has_secret = members.entry_in(tag, peer).is_some();
+            !members.is_linked_in(tag, peer)
+                && (n_links == 0 || n_links < FEW_NEIGHBOURS && has_secret)
+        };
+        let neighbours = || members.neighbours().iter().copied().filter(is_promising);
+        let delay =
+            if members.is_large() { for_size(LINK_TIME, members.table_size()) } else { FIRST };
+        self.requests.observe(neighbours().next().is_some() && !members.is_isolated(), now, delay);
+        if self.requests.due().is_none_or(|due| now < due) || members.is_overloaded(now) {
+            return;
+        }
+        self.requests.attempted(now, rng.random());
+        let prefers_configured = self.requests.n_attempts() % 2 == 1;
+        let others = members
+            .entries()
+            .map(|it| it.node_id())
+            .filter(|it| n_links == 0 && !members.neighbours().contains(it));
+        let other = others.max_by_key(|it| {
+            (prefers_configured && members.is_configured(it), rng.random::<u32>())
+        });
+        for peer in neighbours().choose(rng).into_iter().chain(other) {
+            members.send(tag, TopicOutput::RequestNeighbour(peer, Priority::High));
+        }
+    }
 }
 
-/// Returns whether `me` opens the link to a neighbour that has proved a new secret. Otherwise it
+/// Returns whether `me` opens the link to a neighbour that has proved another secret. Otherwise it
 /// responds with its own proof, which the neighbour may have been unable to verify before.
 pub(crate) fn opens_link(me: &PublicKey, neighbour: &PublicKey) -> bool {
     me < neighbour
-}
-
-/// Returns the peers of `old` that broadcasts in the `new` network may not reach. They answer dials
-/// sooner. A suspect may have died before it forwarded this node's announcement, which must then be repeated.
-fn behind<'a>(old: &'a View, new: &'a View) -> impl Iterator<Item = PublicKey> + 'a {
-    let mut entries = new.entries.iter().peekable();
-    // This runs for each view, and both tables are sorted. Keys compare in constant time, which is slow.
-    old.entries.iter().map(|it| it.node_id()).filter(move |peer| {
-        while entries.next_if(|it| it.node_id() < *peer).is_some() {}
-        entries.next_if(|it| it.node_id().as_bytes() == peer.as_bytes()).is_none_or(|it| {
-            it.is_held() || new.is_suspected(peer) || it.watchers == Some(Watchers::default())
-        })
-    })
-}
-
-/// Returns the peers of other networks to which that of `view` should link. Its first links may lead
-/// to an island, and behind NAT the neighbours in another network may be the only way out.
-fn introductions(
-    view: &View,
-    all: &[Arc<View>],
-    secrets: &Secrets,
-    rng: &mut impl Rng,
-    now: Now,
-) -> Vec<EndpointAddr> {
-    let mut peers = Vec::new();
-    for other in others(view, all) {
-        peers.extend(unlisted(view, other, secrets, now).map(|it| it.announcement.endpoint_addr()));
-        if view.isolated {
-            peers.extend(likely_members(other, secrets.keyring().map(|it| it.version), rng));
-        }
-    }
-    peers.truncate(MAX_THROUGH);
-    peers
-}
-
-/// Returns the other networks in which the node has neighbours.
-fn others<'a>(view: &View, all: &'a [Arc<View>]) -> impl Iterator<Item = &'a Arc<View>> {
-    all.iter().filter(|it| !it.isolated && it.own.network_tag != view.own.network_tag)
-}
-
-/// Returns the members that are neighbours in the `other` network, and missing from `view`.
-fn unlisted<'a>(
-    view: &View,
-    other: &'a View,
-    secrets: &Secrets,
-    now: Now,
-) -> impl Iterator<Item = &'a Arc<Entry>> {
-    let is_missing =
-        move |peer: &&_| view.entry(peer).is_none() && secrets.is_listed(peer, now.unix.as_secs());
-    other.neighbours.iter().filter(is_missing).filter_map(|it| other.entry(it))
-}
-
-/// Returns the peers through which to join a network, first the ones with the keyring `version`.
-pub(crate) fn likely_members(
-    view: &View,
-    version: Option<u64>,
-    rng: &mut impl Rng,
-) -> Vec<EndpointAddr> {
-    let has_keyring = |it: &SignedAnnouncement| version.is_some() && it.keyring() >= version;
-    let mut peers: Vec<_> = view.entries.iter().map(|entry| &entry.announcement).collect();
-    peers.sort_by_cached_key(|peer| (!has_keyring(peer), rng.random::<u32>()));
-    peers.into_iter().take(MAX_THROUGH).map(|peer| peer.endpoint_addr()).collect()
-}
-
-/// Returns the peers that a newer network takes over, with their state and the time since they went.
-pub(crate) fn inheritance(
-    view: &View,
-    secrets: &Secrets,
-    now: Now,
-) -> Vec<(SignedAnnouncement, PeerState, Duration)> {
-    let here = view.entries.iter().map(|it| (it, PeerState::Here, Duration::ZERO));
-    let gone = view.gone();
-    let gone =
-        gone.iter().chain(view.retired()).map(|it| (&it.entry, it.state, it.since.age(now.mono)));
-    let credible = here.chain(gone).filter(|(it, state, _)| match state {
-        PeerState::Revoked => secrets.was_removed(&it.node_id()),
-        _ => secrets.is_credible(&it.node_id(), now.unix.as_secs()),
-    });
-    credible.map(|(it, state, age)| (it.announcement.clone(), state, age)).collect()
 }

@@ -83,7 +83,7 @@ impl Syncer {
                 let from = if can_wait { now + wait } else { now };
                 self.schedule.note(peer, version, view.entries.len(), from, self.rng.random());
             }
-            KeyringHint::Has(..) | KeyringHint::Entered(..) => {}
+            KeyringHint::Has(..) => {}
             KeyringHint::Notice(peer, theirs) => {
                 self.queue.on_notice(peer, [theirs, secrets.summary()], now);
             }
@@ -215,7 +215,7 @@ impl Syncer {
         self.unqueued.extend(missed.sample(&mut self.rng, MAX_POLLED));
     }
 
-    /// Runs the timers, given the merged `view`.
+    /// Runs the timers, given the `view`.
     pub(crate) fn poll(
         &mut self,
         secrets: &Secrets,

@@ -8,7 +8,7 @@ use super::*;
 async fn explained_to(network: &Network) -> [Result<(), FailKind>; 2] {
     let private = Network::derive("orchard", "correct horse battery staple").unwrap();
     let endpoint = bind_on_loopback().await;
-    let own = sign(endpoint.secret_key(), short);
+    let own = sign(endpoint.secret_key(), |it| it.network_tag = private.tag());
     let responder = Responder { network: private, ..responder(own, peers(3, short)) };
     let router =
         Router::builder(endpoint.clone()).accept(META_ALPN, Service::of(responder)).spawn();

@@ -1,6 +1,7 @@
-//! Keeps addresses and the dial policy current, and forwards overlay outputs to gossip.
+//! Keeps addresses and the dial policy current, and passes the notices of neighbours on.
 
 use id_proto::{
+    NetworkTag,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
     limits::MAX_ADDRS,
 };
@@ -11,50 +12,24 @@ use crate::{
     core::{
         KeyringHint,
         membership::{Event, OwnFacts},
-        overlay::{Input, Output},
+        overlay::Input,
     },
-    gossip::{Notice, TopicCommand},
+    gossip::Notice,
     runtime::config::address_policy,
 };
 
 impl Actor {
-    /// Translates an overlay output into a gossip command.
-    pub(super) fn command_topic(&mut self, output: Output) {
-        let command = match output {
-            Output::Join(peer) => TopicCommand::Join(vec![peer]),
-            Output::RequestNeighbour(peer, priority) => {
-                TopicCommand::RequestNeighbour(peer, priority)
-            }
-            Output::Disconnect(peer) => TopicCommand::Disconnect(peer),
-            Output::GraftAll => TopicCommand::GraftAll,
-            Output::MeshPolicy(policy) => TopicCommand::Policy(policy),
-            Output::PollLinks(at) => TopicCommand::Poll(at),
-            Output::Ping(peers) => TopicCommand::Ping(peers),
-            Output::SendDigest(peer, digest) => TopicCommand::Notify(peer, Notice::Digest(digest)),
-            Output::Effect(_)
-            | Output::ObservedAddrsChanged
-            | Output::Emit(_)
-            | Output::Silence { .. }
-            | Output::Stalled(_)
-            | Output::RequestTags(_)
-            | Output::RequestKeyring(_) => return,
-        };
-        if let Some(topic) = &mut self.topic {
-            topic.command(command);
-        }
-    }
-
-    pub(super) fn on_notice(&mut self, by: PublicKey, notice: Notice) {
+    pub(super) fn on_notice(&mut self, tag: NetworkTag, by: PublicKey, notice: Notice) {
         match notice {
             Notice::Referral(peers) => self.step(Input::Referral(peers)),
-            Notice::Digest(digest) => self.step(Input::Digest(by, digest)),
+            Notice::Digest(digest) => self.step_in(tag, Input::Digest(by, digest)),
             Notice::Forwarded => self.step(Input::Forwarded(by)),
             Notice::Full => self.step(Input::LimitReached(by)),
             Notice::Observed { addr, was_dialled } => {
                 self.step(Input::Observed { by, addr, was_dialled })
             }
             Notice::Roster(update) => self.note_keyring(KeyringHint::Update(by, update)),
-            Notice::Entered(proof) => self.note_keyring(KeyringHint::Entered(by, proof)),
+            Notice::Entered(proof) => self.step(Input::Proof(by, proof)),
             Notice::Degree(_) | Notice::Pace { .. } => {}
         }
     }
@@ -77,7 +52,9 @@ impl Actor {
     /// up.
     pub(super) fn set_bootstrap(&mut self, peers: &[EndpointAddr]) {
         self.configured = by_id(peers);
-        self.context.evidence.set_bootstrap(self.configured.keys().copied());
+        for topic in &self.topics {
+            topic.context.evidence.set_bootstrap(self.configured.keys().copied());
+        }
         let policy = address_policy(&self.context.network, peers);
         self.context.policy.send_replace(policy.open(&self.own_relays()));
         self.open_policy(&self.context.endpoint.addr());

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use id_proto::{SignedAnnouncement, UnverifiedAnnouncement};
+use id_proto::{NetworkTag, SignedAnnouncement, UnverifiedAnnouncement};
 use tokio::time::timeout;
 
 use super::Actor;
@@ -15,6 +15,7 @@ use crate::{
         membership::{Effect, Event},
         overlay::Output,
     },
+    net::Context,
     rpc::operator::{Imported, Verdicts},
 };
 
@@ -32,13 +33,14 @@ impl Actor {
     /// Requests the missing proofs, if any, and then imports.
     pub(super) fn on_import(&mut self, import: Imported) {
         let unproven = import.request.items().filter_map(|it| self.unproven(it.ok()?));
-        let addrs: Vec<_> = unproven.map(|it| self.members().dialable(&it)).collect();
+        let addrs = unproven.map(|(context, it)| (context.clone(), self.members().dialable(&it)));
+        let addrs: Vec<_> = addrs.collect();
         if addrs.is_empty() {
             return self.finish_import(import);
         }
-        let context = self.context.clone();
         self.imports.spawn(async move {
-            let proofs = addrs.into_iter().map(|addr| Box::pin(context.prove_at(addr)));
+            let proofs =
+                addrs.iter().map(|(context, addr)| Box::pin(context.prove_at(addr.clone())));
             let _ = timeout(PROOF_TIMEOUT, join_all(proofs)).await;
             import
         });
@@ -53,7 +55,8 @@ impl Actor {
                 verdicts.count_unproven();
                 continue;
             }
-            for effect in self.core.handle(Event::Handed { signed, by }, self.context.clock.now()) {
+            let (tag, now) = (self.topic_of(signed), self.context.clock.now());
+            for effect in self.core.handle_in(tag, Event::Handed { signed, by }, now) {
                 match effect {
                     Output::Effect(Effect::Judged(verdict)) => verdicts.count(verdict),
                     other => self.perform(other),
@@ -67,10 +70,16 @@ impl Actor {
         let _ = import.report.send(verdicts.report());
     }
 
+    /// Returns the accepted secret under which an announcement was made, or else the one in use.
+    fn topic_of(&self, signed: &[u8]) -> NetworkTag {
+        let tag = UnverifiedAnnouncement::decode(signed).ok().map(|it| it.claimed().network_tag);
+        tag.filter(|tag| self.view.borrow().accepts(*tag)).unwrap_or(self.members().tag())
+    }
+
     /// Returns the announcement if its author needs a proof. The core refuses forged, foreign and
     /// denied ones with their own reasons.
-    fn unproven(&self, signed: &[u8]) -> Option<SignedAnnouncement> {
-        let context = &self.context;
+    fn unproven(&self, signed: &[u8]) -> Option<(&Context, SignedAnnouncement)> {
+        let context = &self.topic(self.topic_of(signed))?.context;
         if !context.network.is_private() {
             return None;
         }
@@ -80,6 +89,6 @@ impl Actor {
             && peer != context.endpoint.id()
             && context.access.admits(&peer)
             && !context.has_evidence(&peer);
-        needs_proof.then(|| announcement.verify().ok())?
+        needs_proof.then(|| Some((context, announcement.verify().ok()?)))?
     }
 }

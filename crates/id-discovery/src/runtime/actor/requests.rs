@@ -10,7 +10,7 @@ use id_client::{
     AskError, Client, FailKind, Route, Session, Whoami, hub_internals::with_head_start,
 };
 use id_proto::{
-    UnverifiedAnnouncement,
+    NetworkTag, UnverifiedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey},
 };
 use iroh::{
@@ -42,6 +42,8 @@ const TAGS_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Probed {
+        /// The secret that was tried last.
+        tag: NetworkTag,
         peer: PublicKey,
         route: Option<Route>,
         /// The address from which the peer responded.
@@ -49,6 +51,7 @@ pub(crate) enum Outcome {
         answer: Result<UnverifiedAnnouncement, FailKind>,
     },
     Synced {
+        tag: NetworkTag,
         peer: PublicKey,
         route: Option<Route>,
         end: SyncEnd,
@@ -57,9 +60,24 @@ pub(crate) enum Outcome {
     Reported,
 }
 
-/// Checks that a peer is alive, and fetches its latest announcement. A probe that `can_wait` tries
-/// the direct path first, which spares the hubs.
+/// Checks that a peer is alive, and fetches its latest announcement under the first of `secrets` that
+/// it has. A probe that `can_wait` tries the direct path first, which spares the hubs.
 pub(super) async fn probe(
+    secrets: Vec<(Client, Context)>,
+    addr: EndpointAddr,
+    can_wait: bool,
+) -> Outcome {
+    let mut outcome = Outcome::Reported;
+    for (client, context) in secrets {
+        outcome = probe_with(client, context, addr.clone(), can_wait).await;
+        if !matches!(outcome, Outcome::Probed { answer: Err(FailKind::NotMember), .. }) {
+            break;
+        }
+    }
+    outcome
+}
+
+async fn probe_with(
     client: Client,
     context: Context,
     addr: EndpointAddr,
@@ -81,7 +99,7 @@ pub(super) async fn probe(
         Ok(own) => Box::pin(context.admit(peer)).await.map(|()| own),
         failed => failed,
     };
-    Outcome::Probed { peer, route, from, answer }
+    Outcome::Probed { tag: context.network.tag(), peer, route, from, answer }
 }
 
 /// Returns the direct address by which the endpoint currently reaches a peer.
@@ -105,29 +123,31 @@ pub(super) async fn if_admitted(
 ) -> Outcome {
     match Box::pin(context.admit(peer)).await {
         Ok(()) => sync.await,
-        Err(kind) => Outcome::Synced { peer, route: None, end: end_of(kind) },
+        Err(kind) => {
+            Outcome::Synced { tag: context.network.tag(), peer, route: None, end: end_of(kind) }
+        }
     }
 }
 
 /// Fetches the entries in which a peer's table differs.
 pub(super) async fn sync(
     client: Client,
+    (tag, access): (NetworkTag, Access),
     peer: PublicKey,
     reconciler: Reconciler,
     page_sender: mpsc::Sender<SyncPage>,
-    access: Access,
 ) -> Outcome {
     let synced = tokio::select! {
         biased;
         () = access.revoked(peer) => Err(AskError::new(FailKind::Lost, "denied meanwhile")),
-        synced = fetch(client, peer, reconciler, page_sender) => synced,
+        synced = fetch(client, tag, peer, reconciler, page_sender) => synced,
     };
     if let Err(error) = &synced {
         info!(peer = %peer.fmt_short(), %error, "a sync failed");
     }
     let route = synced.as_ref().ok().copied();
     let end = synced.map_or_else(|error| end_of(error.kind), |_| SyncEnd::Complete);
-    Outcome::Synced { peer, route, end }
+    Outcome::Synced { tag, peer, route, end }
 }
 
 /// Requests tag sets, and sends each page and the end to the actor.
@@ -176,6 +196,7 @@ fn end_of(failure: FailKind) -> SyncEnd {
 /// Streams the peer's pages to the actor, and returns the route.
 async fn fetch(
     client: Client,
+    tag: NetworkTag,
     peer: PublicKey,
     mut reconciler: Reconciler,
     page_sender: mpsc::Sender<SyncPage>,
@@ -207,7 +228,8 @@ async fn fetch(
             }
             n_left = n_left.saturating_sub(entries.len() as u32);
             let (wants_more, goes_on) = oneshot::channel();
-            let _ = page_sender.send(SyncPage { by: peer, matching, entries, wants_more }).await;
+            let _ =
+                page_sender.send(SyncPage { tag, by: peer, matching, entries, wants_more }).await;
             // Stop if the actor has ended or wants no more pages.
             let Ok(Some(rest)) = goes_on.await else { return Ok(session.route()) };
             if page.more && !rest.is_zero() {

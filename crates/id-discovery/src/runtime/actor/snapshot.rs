@@ -98,15 +98,19 @@ impl Actor {
     }
 
     /// Returns the blocking work that saves the peers for the next run.
-    fn saving(&self) -> Option<impl FnOnce() + use<>> {
+    fn saving(&mut self) -> Option<impl FnOnce() + use<>> {
         let dir = self.data_dir.clone().filter(|_| self.context.role == Role::Member)?;
         let (tag, peers) = (self.context.network.tag(), self.members().peers_to_save());
+        let saved_as = std::mem::replace(&mut self.saved_as, tag);
         let now = self.context.clock.now();
         let known = self.members().known(now.mono);
         let known: Vec<_> = known
             .map(|(peer, state, age)| (peer.clone(), state, now.unix.saturating_sub(age)))
             .collect();
         Some(move || {
+            if saved_as != tag {
+                dir.rename_network(saved_as, tag);
+            }
             // An isolated node's empty table must not erase the peers to rejoin through.
             if !peers.is_empty()
                 && let Err(error) = dir.save_peers_of(tag, peers)

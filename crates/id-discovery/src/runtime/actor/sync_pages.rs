@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use id_proto::{IdRange, iroh_base::PublicKey};
+use id_proto::{IdRange, NetworkTag, iroh_base::PublicKey};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{Actor, share_thread};
@@ -17,6 +17,7 @@ const MAX_REST: Duration = Duration::from_secs(2);
 /// A page of a peer's table, received during a sync.
 #[derive(Debug)]
 pub(crate) struct SyncPage {
+    pub(super) tag: NetworkTag,
     pub(super) by: PublicKey,
     /// The ranges in which both tables are equal.
     pub(super) matching: Vec<IdRange>,
@@ -31,11 +32,11 @@ impl Actor {
     pub(super) async fn on_sync_page(&mut self, sync: SyncPage) {
         let started = Instant::now();
         if !sync.matching.is_empty() {
-            self.step(Input::Matching { by: sync.by, ranges: sync.matching });
+            self.step_in(sync.tag, Input::Matching { by: sync.by, ranges: sync.matching });
         }
         for (n, item) in (1..).zip(&sync.entries) {
             share_thread(n).await;
-            self.step(Event::Told { item, by: sync.by });
+            self.step_in(sync.tag, Event::Told { item, by: sync.by });
         }
         let rest = match self.members().throttles_sync(&sync.by) {
             true => MAX_REST.min(started.elapsed() * REST_FACTOR),

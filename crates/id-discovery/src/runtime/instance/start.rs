@@ -6,31 +6,31 @@ use std::{
     time::Duration,
 };
 
-use id_client::{AddressPolicy, Client};
-use id_proto::{
-    Keyring, Network, NetworkTag, PeerState, SignedAnnouncement, Tags, iroh_base::EndpointAddr,
-};
+use id_client::AddressPolicy;
+use id_proto::{NetworkTag, PeerState, SignedAnnouncement, Tags, iroh_base::EndpointAddr};
 use iroh::Endpoint;
 use tokio::{
     sync::{mpsc, watch},
-    task::JoinSet,
+    task::{AbortHandle, JoinSet},
 };
-use tracing::info;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::Instance;
 #[cfg(feature = "blobs")]
 use crate::store::blobs::Blobs;
 use crate::{
-    bootstrap::{self, Channels},
+    bootstrap,
     core::{
         Counts, Role,
-        membership::{Effect, Membership, MembershipConfig, OwnFacts, floor_without_record},
-        overlay::Core,
+        keyring::Restrictions,
+        membership::{
+            Effect, Event, Membership, MembershipConfig, OwnFacts, TopicPlan, floor_without_record,
+        },
+        overlay::{Core, Input, Output},
     },
-    gossip::Topic,
     net::{
-        AddressBook, Clock, Context, Evidence, HostConfig, KeyringHints, Routes,
-        context::Addresses, hubs::HubConfig, relays,
+        AddressBook, Clock, Context, Evidence, HostConfig, KeyringHints, Routes, Supervisor,
+        context::Addresses, relays,
     },
     rpc::{
         Responder, SecretsHandle,
@@ -38,45 +38,36 @@ use crate::{
     },
     runtime::{
         EventSender, Host, NodeConfig, NodeError,
-        actor::{Actor, FIRST_SAVE, Sources, by_id},
+        actor::{Actor, FIRST_SAVE, Published, ServedSecrets, Sources, by_id, warn_if_taken},
     },
 };
 
 /// Capacity of the actor's command queue. Origin: a guess; a command takes microseconds.
 const MAX_COMMANDS: usize = 16;
+/// Maximum number of subscriptions that wait to start; further ones start when they are first read.
+/// Origin: a guess; each takes a pointer.
+const MAX_SUBSCRIBING: usize = 4096;
 /// Capacity of the queue of bootstrap results and tag sets. Origin: a guess; a result takes microseconds.
 const MAX_FOUND: usize = 256;
 /// Capacity of the queue of sync pages. Origin: a guess; sync tasks wait when it is full.
 const MAX_PAGES: usize = 4;
 
-/// Start parameters beyond [`NodeConfig`]: host names, and the links to networks whose secret this one replaces.
-#[derive(Debug, Default)]
+/// Start parameters beyond [`NodeConfig`]: host names, and the state of the network's secrets.
+#[derive(Debug)]
 pub(crate) struct StartOptions {
     pub(crate) hosts: HostConfig,
     pub(crate) secrets: Arc<OnceLock<SecretsHandle>>,
-    /// The hubs, which all secrets of a network share.
-    pub(crate) hubs: HubConfig,
+    pub(crate) restrictions: Restrictions,
     /// The blob store to serve to this network.
     #[cfg(feature = "blobs")]
     pub(crate) blobs: Option<Blobs>,
-    /// The networks of replaced secrets, whose saved peers carry over to this one.
-    pub(crate) former: Vec<NetworkTag>,
+    /// The tags under which the last run may have saved its peers, that of the secret in use first.
+    pub(crate) tags: Vec<NetworkTag>,
     /// The recipient of hints about newer keyrings.
-    pub(crate) keyrings: Option<KeyringHints>,
-    /// Whether a restart would lose this network's secret.
-    pub(crate) is_unsaved: bool,
+    pub(crate) keyrings: KeyringHints,
     /// Peers to join through, besides the saved ones.
     pub(crate) through: Vec<EndpointAddr>,
-    /// The number of peers in the large network from which this one takes over. That network's
-    /// peers are more recent than the saved ones, which are not loaded then.
-    pub(crate) takes_over: Option<usize>,
-}
-
-impl StartOptions {
-    /// Returns the networks whose saved peers are loaded, `network` first.
-    fn tags(&self, network: &Network) -> Vec<NetworkTag> {
-        [&[network.tag()][..], &self.former].concat()
-    }
+    pub(crate) events: EventSender,
 }
 
 impl Instance {
@@ -93,27 +84,27 @@ impl Instance {
         // An endpoint without handlers is an observer in every network.
         let role = if host.role == Role::Observer { host.role } else { config.role };
         let mut config = NodeConfig { role, gossip: config.gossip && host.has_gossip, ..config };
+        let bootstrap = watch::Sender::new(config.bootstrap.clone());
         config.bootstrap = host.addresses.hubs.dialable(config.bootstrap);
+        let configured_access = Arc::new(config.membership.access.clone());
+        config.membership.access =
+            options.restrictions.narrow(&configured_access, config.network.tag());
         let (endpoint, clock) = (host.endpoint.clone(), host.clock);
         let policy = config.address_policy();
-        let (hubs, own) = (options.hubs.clone(), options.hubs.own(endpoint.addr()));
+        let hubs = host.addresses.hubs.for_network();
+        let own = hubs.own(endpoint.addr());
         let here = hubs.restrict(policy.clone().open(&own));
         let remembered = remembered_peers(&config, &options);
         let addrs = remembered.iter().map(|peer| here.select(peer.endpoint_addr()));
         let remembered_addrs: Vec<_> = addrs.chain(options.through.iter().cloned()).collect();
         let addrs = config.announce_addrs.select(&own, config.network.is_private());
         let addrs = host.addresses.advertised.prepend_to(addrs);
-        let facts = OwnFacts { name: config.name.clone(), blob_count: 0, addrs };
+        let name = options.restrictions.name_of(&endpoint.id(), config.name.as_deref());
+        warn_if_taken(config.name.as_deref(), name.as_deref());
+        let facts = OwnFacts { name, blob_count: 0, addrs };
         let (mut membership, mut first) = membership(&endpoint, &config, here, &facts, clock);
         first.extend(membership.begin_with_tags(tags, clock.now()));
-        if options.is_unsaved {
-            first.extend(membership.begin_with_keyring(Keyring::UNSAVED, clock.now()));
-        }
-        let evidence = Evidence::default();
-        evidence.set_bootstrap(config.bootstrap.iter().map(|peer| peer.id));
-        evidence.set_seeds(&options.hosts.seeds);
-        remembered.iter().for_each(|peer| evidence.note_listed(peer, &config.network));
-        membership.remember(remembered, clock.now());
+        membership.remember(remembered.clone(), clock.now());
         let known = known_peers(&config, &options, clock.now().unix);
         membership.begin_with_known(known, config.network.is_private(), clock.now());
 
@@ -130,7 +121,7 @@ impl Instance {
             view,
             policy: watch::Sender::new(policy),
             access: host.networks.access().beside(config.membership.access.clone()),
-            evidence,
+            evidence: Evidence::default(),
             supervisor: host.supervisor.clone(),
             address_book,
             routes: Routes::default(),
@@ -138,30 +129,26 @@ impl Instance {
             addresses: Addresses { hubs: hubs.clone(), ..host.addresses.clone() },
             endpoint: endpoint.clone(),
         };
-        let subscribe = || Topic::subscribe(&context, &host.topics);
-        let (topic, topic_events) = config.gossip.then(subscribe).unzip();
-        // Without gossip there is no topic to join, so bootstrap is pointless.
-        let (finder, found) = mpsc::channel(MAX_FOUND);
-        let (networks, input_sender) = (host.networks.clone(), finder.clone());
+        let (input_sender, found) = mpsc::channel(MAX_FOUND);
+        let networks = host.networks.clone();
         let sources = bootstrap::Config {
             dht: config.dht.clone(),
             mdns: config.mdns,
             dns_names: config.bootstrap_dns.clone(),
             hosts: options.hosts.clone(),
-            keyrings: options.keyrings.clone(),
+            keyrings: Some(options.keyrings.clone()),
             has_other_networks: Arc::new(move || networks.are_several()),
         };
-        let channels = topic.is_some().then(|| Channels::open(sources, &context, finder));
-        let channels = channels.unwrap_or_default();
+        let (seeds, seed_changes) = watch::channel(options.hosts.seeds.clone());
+
         let (commands, command_queue) = mpsc::channel(MAX_COMMANDS);
         let (operator_queue, operator_requests) = operator::channel();
-        let (subscriptions, subscription_queue) = mpsc::channel(MAX_COMMANDS);
+        let (subscriptions, subscription_queue) = mpsc::channel(MAX_SUBSCRIBING);
         #[cfg(feature = "blobs")]
         let has_blobs = options.blobs.is_some();
         #[cfg(not(feature = "blobs"))]
         let has_blobs = false;
-        let client = Client::new(endpoint.clone()).with_network(config.network.clone());
-        let responder = Arc::new(Responder {
+        let responder = Responder {
             me: endpoint.id(),
             network: context.network.clone(),
             role,
@@ -169,9 +156,8 @@ impl Instance {
             features: features(&config, &options.hosts, has_blobs),
             clock,
             view: context.view.clone(),
-            is_merged: false,
-            client: Some(client.clone()),
-            channels: channels.reports(config.gossip.then(|| context.gossip.clone())),
+            client: None,
+            channels: Default::default(),
             #[cfg(feature = "daemon")]
             endpoint: endpoint.metrics().clone(),
             gossip: context.gossip.clone(),
@@ -189,20 +175,28 @@ impl Instance {
             blobs: options.blobs.clone(),
             #[cfg(feature = "blobs")]
             passes: host.passes.clone(),
-        });
+        };
         let (page_sender, pages) = mpsc::channel(MAX_PAGES);
-        let actor = Actor {
-            core: Core::new(membership, rand::random(), clock.now().mono),
-            networks: host.networks.clone(),
+        let published = Published::default();
+        let (served, contexts) = (published.served.subscribe(), published.contexts.subscribe());
+        let mut actor = Actor {
+            core: Core::new(membership, config.network.clone(), rand::random(), clock.now().mono),
+            host: host.clone(),
             facts,
-            client,
-            topic,
+            name: config.name.clone(),
+            topics: Vec::new(),
+            published,
+            responder,
+            bootstrap: sources,
+            seeds: seed_changes,
+            has_gossip: config.gossip,
+            saved_as: config.network.tag(),
             own_addrs: BTreeSet::new(),
             relays: Vec::new(),
             relay: None,
             configured: by_id(&config.bootstrap),
             view: view_sender,
-            events: EventSender::default(),
+            events: options.events,
             pending_events: Vec::new(),
             data_dir: config.data_dir,
             published_at: clock.now().mono,
@@ -223,16 +217,32 @@ impl Instance {
             pages,
             operator_requests,
             found,
-            topic: topic_events,
         };
-        let acting = actor.run(first, remembered_addrs, options.takes_over, sources);
-        info!(event = "serving", node_id = %endpoint.id(), network = %context.network.tag(), "serving");
+        let access = context.access.list();
+        actor.set_topics(&[TopicPlan {
+            network: config.network,
+            access,
+            is_confined: false,
+            is_removed: false,
+        }]);
+        remembered.iter().for_each(|peer| actor.note_listed(peer));
+        let mut first: Vec<_> = first.into_iter().map(Output::Effect).collect();
+        // In this order, the access list stays as it is.
+        for input in [
+            Input::Restrict(options.restrictions.into()),
+            Event::AccessChanged(configured_access).into(),
+        ] {
+            first.extend(actor.core.handle(input, clock.now()));
+        }
+        let acting = actor.run(first, remembered_addrs, sources);
         let (relays, configured_relays) = watch::channel(Vec::new());
         let (supervisor, view) = (&host.supervisor, context.view.clone());
         let failover = supervisor.spawn_restarting("relays", move || {
             relays::keep_connected(endpoint.clone(), clock, view.clone(), configured_relays.clone())
         });
-        let tasks = [failover, supervisor.spawn("membership", acting)].into_iter();
+        let acting = supervisor.spawn("membership", acting);
+        let watchdog = stop_at_failure(supervisor.clone(), acting.abort_handle(), served.clone());
+        let tasks = [failover, acting, AbortOnDropHandle::new(tokio::spawn(watchdog))].into_iter();
         #[cfg(feature = "blobs")]
         let tasks = tasks.chain(
             options
@@ -240,17 +250,31 @@ impl Instance {
                 .map(|it| supervisor.spawn("blob count", count_blobs(it, commands.clone()))),
         );
         Ok(Self {
-            joined: host.networks.add(responder.clone()),
             context,
             commands,
             subscriptions,
-            responder,
+            served,
+            contexts,
+            name: watch::Sender::new(config.name),
+            bootstrap,
             relays,
-            channels,
+            seeds,
             _lookup: lookup,
             tasks: tasks.collect(),
         })
     }
+}
+
+/// Stops the node when a critical task fails. A node with a part missing
+/// would serve a table that is no longer maintained.
+async fn stop_at_failure(
+    supervisor: Supervisor,
+    actor: AbortHandle,
+    served: watch::Receiver<ServedSecrets>,
+) {
+    supervisor.failed().await;
+    served.borrow().iter().for_each(|it| it.joined.leave());
+    actor.abort();
 }
 
 /// Forwards the blob count to the actor, whose announce schedule coalesces rapid changes.
@@ -270,9 +294,7 @@ const MAX_REMEMBERED: usize = 30;
 
 /// Returns the saved peers of the last run, the most reliable first.
 fn remembered_peers(config: &NodeConfig, options: &StartOptions) -> Vec<SignedAnnouncement> {
-    let tags = options.tags(&config.network);
-    let dir = config.data_dir.iter().filter(|_| options.takes_over.is_none());
-    let remembered = dir.flat_map(|dir| dir.peers_of(&tags));
+    let remembered = config.data_dir.iter().flat_map(|dir| dir.peers_of(&options.tags));
     let remembered = remembered.filter(|peer| config.membership.access.admits(&peer.node_id));
     remembered.take(MAX_REMEMBERED).collect()
 }
@@ -283,9 +305,7 @@ fn known_peers(
     options: &StartOptions,
     unix: Duration,
 ) -> Vec<(SignedAnnouncement, PeerState, Duration)> {
-    let tags = options.tags(&config.network);
-    let dir = config.data_dir.iter().filter(|_| options.takes_over.is_none());
-    let known = dir.flat_map(|dir| dir.known_of(&tags));
+    let known = config.data_dir.iter().flat_map(|dir| dir.known_of(&options.tags));
     known.map(|(peer, state, since)| (peer, state, unix.saturating_sub(since))).collect()
 }
 

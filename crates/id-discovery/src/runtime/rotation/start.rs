@@ -2,10 +2,9 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
 };
 
-use futures::{FutureExt, future::BoxFuture};
 use id_client::Hubs;
 use id_proto::{
     Network, Seed, Tags,
@@ -13,15 +12,12 @@ use id_proto::{
     roster::RosterInvitation,
 };
 use iroh::Endpoint;
-use tokio::sync::{mpsc, watch};
-use tokio_util::task::AbortOnDropHandle;
+use tokio::sync::mpsc;
 use tracing::warn;
 
 use super::{
     Rotation, Served,
     enrolment::{self, Enrolled, Search},
-    merged_view::{MergerTask, Networks},
-    settings::{Settings, start_options},
     storage::{self, Snapshot, Storage},
     task::{Parts, RotationTask},
 };
@@ -29,19 +25,19 @@ use crate::{
     core::{
         Role,
         keyring::{ActiveNetworks, PersistedSecrets, Secrets, SigningKeys},
+        membership::MembershipConfig,
     },
     gossip::AppTopics,
-    net::{Advertiser, Clock, Context, HostConfig, Supervisor},
+    net::{Advertiser, Clock, HostConfig, Supervisor},
     rpc::SecretsHandle,
-    runtime::{ClaimedHost, EventSender, NodeConfig, NodeError, gate::Gate},
+    runtime::{
+        ClaimedHost, EventSender, Instance, NodeConfig, NodeError, StartOptions, gate::Gate,
+    },
     store::data_dir::{DataDir, KeptKeyring, keyring::SecretsClaim},
 };
 
 /// Capacity of the task's request queues. Origin: a guess; an operator makes one request at a time.
 const MAX_REQUESTS: usize = 16;
-/// Maximum number of subscriptions that wait to start; further ones start when they are first read.
-/// Origin: a guess; each takes a pointer.
-const MAX_SUBSCRIBING: usize = 4096;
 /// Capacity of the queue of keyring hints. Origin: an update from each neighbour of a hub; 2 MB.
 const MAX_HINTS: usize = 512;
 
@@ -159,7 +155,7 @@ impl Prepared {
         supervisor: Supervisor,
     ) -> Result<Rotation, NodeError> {
         let Self { launch, claim, enrolled } = self;
-        let Launch { endpoint, host, config, tags, hosts, secrets: settings } = launch;
+        let Launch { endpoint, host, config, tags, mut hosts, secrets: settings } = launch;
         let (events, is_first) = (EventSender::default(), host.is_none());
         let claim_host = || {
             ClaimedHost::new(
@@ -191,41 +187,49 @@ impl Prepared {
         let (hints, hint_queue) = mpsc::channel(MAX_HINTS);
         let policy = host.policy(&settings.network);
         let through = members.iter().map(|it| policy.select(it.endpoint_addr())).collect();
-        let options = start_options(&secrets, through, hints.clone());
         let has_gossip = config.gossip && host.has_gossip;
-        let (live, first) = Settings::start(
-            (&host, is_first),
-            (config, tags, hosts),
-            invited_hosts,
-            &secrets,
-            options,
-        )?;
-        let (live, context) = (Arc::new(live), first.context.clone());
+        let restrictions = secrets.restrictions(&[], host.clock.now().unix.as_secs());
+        let (data_dir, uses_mdns) = (config.data_dir.clone(), config.mdns);
+        let (wanted, slot) = (secrets.wanted(), Arc::new(OnceLock::new()));
+        hosts.seeds.extend(invited_hosts.iter().cloned());
+        let options = StartOptions {
+            hosts,
+            secrets: slot.clone(),
+            restrictions,
+            // Only the endpoint's first network serves the blob store.
+            #[cfg(feature = "blobs")]
+            blobs: host.blobs().filter(|_| is_first),
+            tags: wanted.all().map(Network::tag).chain(secrets.history().removed()).collect(),
+            keyrings: hints.clone(),
+            through,
+            events,
+        };
+        let MembershipConfig { network_tag, address_policy, .. } =
+            MembershipConfig::new(&wanted.used);
+        let membership =
+            MembershipConfig { network_tag, address_policy, ..config.membership.clone() };
+        let config = NodeConfig { network: wanted.used, membership, ..config };
+        let node = Arc::new(Instance::enter(host.clone(), config, tags, options)?);
+        let (context, view, contexts) = (node.context.clone(), node.watch(), node.contexts.clone());
         sponsor.inspect(|(id, addr)| context.routes.reached_at(*id, *addr));
 
-        let (networks_sender, networks) = watch::channel(vec![Arc::new(first)]);
-        let merger = MergerTask::new(host.clock, networks.clone(), events);
-        let (view, contexts) = (merger.views(), merger.contexts());
         let (changes, change_queue) = mpsc::channel(MAX_REQUESTS);
         let secrets = Arc::new(Mutex::new(secrets));
         let handle =
             SecretsHandle { secrets, view: view.clone(), clock: host.clock, changes, hints };
-        live.secrets.get_or_init(|| handle.clone());
+        slot.get_or_init(|| handle.clone());
         if context.role == Role::Member {
             host.networks.add_secrets(handle.clone());
         }
         let parts = Parts {
             host: host.clone(),
-            role: context.role,
-            live: live.clone(),
+            node: node.clone(),
             handle: handle.clone(),
+            data_dir,
+            uses_mdns,
         };
-        let task = RotationTask::new(parts, networks_sender, storage, keys, settings, kept_trust);
+        let task = RotationTask::new(parts, storage, keys, settings, kept_trust);
         let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
-        let (subscriptions, subscription_queue) = mpsc::channel(MAX_SUBSCRIBING);
-        let (flushes, flush_queue) = mpsc::channel(MAX_REQUESTS);
-        let merger = merger.run(subscription_queue, flush_queue).boxed();
-        let merger = tokio::spawn(until_failure(merger, host.supervisor.clone(), networks.clone()));
         let task =
             host.supervisor.spawn("secrets", task.run(request_queue, change_queue, hint_queue));
         let hubs = context.addresses.hubs.hubs.clone().filter(|_| is_private).map(|hubs| {
@@ -241,37 +245,16 @@ impl Prepared {
             host.supervisor.spawn_restarting("hubs", move || task.clone().run())
         });
         let first = context.network.clone();
-        let context = Context { view: view.clone(), access: live.access.clone(), ..context };
         Ok(Rotation {
             first,
             topics: AppTopics::new(context, contexts.clone(), has_gossip.then_some(&host.topics)),
-            gate: Gate::new(contexts, view.clone()),
-            served: Served { claimed, networks, handle, _secrets_claim: claim },
-            live,
-            view,
+            gate: Gate::new(contexts, view),
+            served: Served { claimed, node, handle, _secrets_claim: claim },
+            invited_hosts,
             requests,
-            subscriptions,
-            flushes,
             task,
             hubs,
-            merger: AbortOnDropHandle::new(merger),
         })
-    }
-}
-
-/// Runs the merger until a critical task fails, and then stops the networks. A node with a part
-/// missing would serve a table that is no longer maintained.
-async fn until_failure(
-    merger: BoxFuture<'static, ()>,
-    supervisor: Supervisor,
-    networks: watch::Receiver<Networks>,
-) {
-    tokio::select! {
-        () = supervisor.clone().critical("views", merger) => {}
-        _ = supervisor.failed() => {}
-    }
-    if supervisor.failure().is_some() {
-        networks.borrow().iter().for_each(|network| network.abort());
     }
 }
 

@@ -9,9 +9,9 @@ use id_proto::{
     roster::{SignedRecord, SyncResponse},
 };
 use rand::random;
-use tokio::{sync::watch, task::JoinSet, time::timeout};
+use tokio::{task::JoinSet, time::timeout};
 
-use super::{merged_view::Networks, task::Parts};
+use super::task::Parts;
 use crate::{
     core::{
         KeyringHint, Role,
@@ -43,7 +43,6 @@ pub(super) struct Outcome {
 
 pub(super) struct SyncDriver {
     parts: Parts,
-    networks: watch::Receiver<Networks>,
     syncer: Syncer,
     pub(super) in_flight: JoinSet<Outcome>,
     /// The running search of the local network, and the earliest time of the next.
@@ -53,16 +52,16 @@ pub(super) struct SyncDriver {
 }
 
 impl SyncDriver {
-    pub(super) fn new(parts: Parts, networks: watch::Receiver<Networks>) -> Self {
+    pub(super) fn new(parts: Parts) -> Self {
         let syncer = Syncer::new(Vec::new(), random(), parts.now().mono);
         let (in_flight, search, search_at, reviewed_at) = Default::default();
-        Self { parts, networks, syncer, in_flight, search, search_at, reviewed_at }
+        Self { parts, syncer, in_flight, search, search_at, reviewed_at }
     }
 
     /// Polls all known peers again, at the start and whenever the trusted operators may differ.
-    pub(super) async fn restart(&mut self) {
-        let policy = self.parts.policy(&self.parts.handle.lock().wanted().used);
-        let saved = self.parts.live.data_dir().await.into_iter().flat_map(|dir| dir.load_peers());
+    pub(super) fn restart(&mut self) {
+        let policy = self.parts.host.policy(&self.parts.handle.lock().wanted().used);
+        let saved = self.parts.data_dir.iter().flat_map(|dir| dir.load_peers());
         let remembered = saved.map(|peer| policy.select(peer.endpoint_addr())).collect();
         self.syncer = Syncer::new(remembered, random(), self.parts.now().mono);
     }
@@ -70,7 +69,7 @@ impl SyncDriver {
     /// Returns whether the node requests keyrings. An observer is entitled to them only by a roster.
     fn may_request(&self) -> bool {
         let secrets = self.parts.handle.lock();
-        (self.parts.role == Role::Member || secrets.roster().is_some())
+        (self.parts.node.context.role == Role::Member || secrets.roster().is_some())
             && secrets.wanted().used.is_private()
     }
 
@@ -82,19 +81,19 @@ impl SyncDriver {
 
     /// Follows the clock and the node's connection. Returns whether the secrets have to be settled.
     pub(super) fn review(&mut self) -> bool {
-        let (now, view) = (self.parts.now(), self.parts.handle.view.borrow().clone());
+        let (now, view) = (self.parts.now(), self.parts.node.view());
         self.reviewed_at = now.mono;
         self.may_request() && self.syncer.review(&mut self.parts.handle.lock(), &view, now)
     }
 
     pub(super) fn on_found(&mut self, nodes: Vec<EndpointAddr>) {
-        let view = self.parts.handle.view.borrow().clone();
+        let view = self.parts.node.view();
         self.syncer.on_found(nodes, &self.parts.handle.lock(), &view);
     }
 
-    async fn search_if_due(&mut self) {
+    fn search_if_due(&mut self) {
         let now = self.parts.now().mono;
-        if self.syncer.take_search() && now >= self.search_at && self.parts.live.uses_mdns().await {
+        if self.syncer.take_search() && now >= self.search_at && self.parts.uses_mdns {
             self.search_at = now + SEARCH_INTERVAL;
             #[cfg(feature = "mdns")]
             self.search.spawn(crate::bootstrap::mdns::browse::private_nodes());
@@ -104,7 +103,7 @@ impl SyncDriver {
     /// Handles a hint. Returns its sender if it has changed the roster.
     pub(super) fn on_hint(&mut self, hint: KeyringHint) -> Option<PublicKey> {
         self.may_request().then_some(())?;
-        let view = self.parts.handle.view.borrow().clone();
+        let view = self.parts.node.view();
         self.syncer.on_hint(hint, &mut self.parts.handle.lock(), &view, self.parts.now())
     }
 
@@ -130,10 +129,10 @@ impl SyncDriver {
 
     pub(super) async fn run_due(&mut self) {
         if self.may_request() {
-            let bootstrap = self.parts.live.bootstrap().await;
-            let (now, view) = (self.parts.now().mono, self.parts.handle.view.borrow().clone());
+            let bootstrap = self.parts.node.bootstrap.borrow().clone();
+            let (now, view) = (self.parts.now().mono, self.parts.node.view());
             self.syncer.poll(&self.parts.handle.lock(), &view, &bootstrap, now);
-            self.search_if_due().await;
+            self.search_if_due();
             self.send_due().await;
         }
     }
@@ -145,11 +144,7 @@ impl SyncDriver {
     async fn send_due(&mut self) {
         let updates = self.syncer.take_updates(&self.parts.handle.lock(), self.parts.now().mono);
         for (peer, update) in updates {
-            let networks = self.networks.borrow().clone();
-            // The link in one network may be about to close.
-            for network in networks.iter().filter(|it| it.view().neighbours.contains(&peer)) {
-                network.send(Command::Notify(peer, Notice::Roster(update.clone()))).await;
-            }
+            self.parts.node.send(Command::Notify(peer, Notice::Roster(update))).await;
         }
         let jobs = self.syncer.take_jobs(&self.parts.handle.lock(), self.parts.now().mono);
         jobs.into_iter().for_each(|job| self.start(job));
@@ -168,10 +163,10 @@ impl SyncDriver {
         let joins = secrets.applications(now).into_iter().filter_map(sign).collect();
         let application = Application { joins, comes_first: secrets.needs_sponsor(now) };
         drop(secrets);
-        let view = self.parts.handle.view.borrow().clone();
+        let view = self.parts.node.view();
         if let Some(entry) = view.entry(&job.peer.id).or_else(|| view.gone_entry(&job.peer.id)) {
             let announced = entry.announcement.endpoint_addr();
-            job.peer.addrs.extend(self.parts.policy(&wanted.used).select(announced).addrs);
+            job.peer.addrs.extend(self.parts.host.policy(&wanted.used).select(announced).addrs);
         }
         let client = Client::new(self.parts.host.endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
         self.in_flight.spawn(perform(client, job, request, roster, application, fallback));

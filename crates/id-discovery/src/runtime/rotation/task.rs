@@ -1,42 +1,39 @@
 //! The task that applies changes of the secrets and the roster: it signs, saves and spreads them.
 
+mod follow;
 mod warnings;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use id_client::AddressPolicy;
 use id_proto::{
     Network, NetworkTag, SignedKeyring,
     iroh_base::{EndpointAddr, PublicKey, SecretKey},
     roster::{RosterInvitation, Summary, SyncResponse},
 };
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, oneshot},
     time::{sleep_until, timeout},
 };
 use tracing::info;
 
 use super::{
     SecretSettings, fresh_secret,
-    merged_view::Networks,
     saver::{Response, Saver},
-    settings::Settings,
     standing_log::StandingLog,
     storage::{Snapshot, Storage},
-    switch::{Source, SwitchDriver},
     sync::{Outcome, SyncDriver},
 };
 use crate::{
     core::{
-        KeyringHint, Now, Role,
-        keyring::{Refusal, SigningKeys},
+        KeyringHint, Now, Role, View,
+        keyring::{Refusal, Restrictions, SigningKeys},
         overlay::Input,
         rotation::Leases,
         sync_queue::SyncKind,
     },
     rpc::{ChangeRequest, SecretsChange, SecretsHandle},
-    runtime::Host,
-    store::data_dir::keyring::MAX_TRUSTED,
+    runtime::{Host, Instance},
+    store::data_dir::{DataDir, keyring::MAX_TRUSTED},
 };
 
 /// Shortest and longest wait for work that is due at a Unix time. Origin: a guess; the work may fail,
@@ -62,8 +59,10 @@ pub(super) enum Request {
 #[derive(Clone)]
 pub(super) struct Parts {
     pub(super) host: Arc<Host>,
-    pub(super) role: Role,
-    pub(super) live: Arc<Settings>,
+
+    pub(super) node: Arc<Instance>,
+    pub(super) data_dir: Option<Arc<DataDir>>,
+    pub(super) uses_mdns: bool,
     pub(super) handle: SecretsHandle,
 }
 
@@ -76,15 +75,10 @@ impl Parts {
     pub(super) fn unix(&self) -> u64 {
         self.now().unix.as_secs()
     }
-
-    pub(super) fn policy(&self, network: &Network) -> AddressPolicy {
-        self.host.policy(network)
-    }
 }
 
 pub(super) struct RotationTask {
     parts: Parts,
-    switch: SwitchDriver,
     syncer: SyncDriver,
     saver: Saver,
     keys: SigningKeys,
@@ -93,6 +87,12 @@ pub(super) struct RotationTask {
     kept_trust: BTreeSet<PublicKey>,
     /// The state that was last applied.
     applied: Applied,
+    /// The restrictions that the node last got from this task.
+    restrictions: Option<Restrictions>,
+    /// The secrets that the node announces as unsaved.
+    unsaved: BTreeSet<NetworkTag>,
+    /// When to retry a network that another handle of the endpoint is in.
+    follow_at: Option<Duration>,
     standing: StandingLog,
     /// The Unix time at which the next lease of a gone peer ends.
     lease_end: Option<Duration>,
@@ -135,15 +135,16 @@ impl Applied {
 impl RotationTask {
     pub(super) fn new(
         parts: Parts,
-        networks: watch::Sender<Networks>,
         storage: Storage,
         keys: SigningKeys,
         settings: SecretSettings,
         kept_trust: BTreeSet<PublicKey>,
     ) -> Self {
         Self {
-            syncer: SyncDriver::new(parts.clone(), networks.subscribe()),
-            switch: SwitchDriver::new(parts.clone(), networks),
+            syncer: SyncDriver::new(parts.clone()),
+            unsaved: BTreeSet::new(),
+            follow_at: None,
+            restrictions: None,
             applied: Applied::of(&parts.handle),
             parts,
             saver: Saver::new(storage),
@@ -165,8 +166,8 @@ impl RotationTask {
         mut hints: mpsc::Receiver<KeyringHint>,
     ) {
         let mut views = self.parts.handle.view.clone();
-        self.syncer.restart().await;
-        self.switch.follow(None, false).await;
+        self.syncer.restart();
+        self.follow(None, false).await;
         self.commit(None).await;
         let clock = self.parts.host.clock;
         loop {
@@ -191,7 +192,6 @@ impl RotationTask {
                     self.on_outcome(outcome).await;
                 },
                 Some(Ok(nodes)) = self.syncer.search.join_next() => self.syncer.on_found(nodes),
-                Some(_) = self.switch.leaving.join_next() => {}
                 changed = views.changed() => match changed {
                     Ok(()) => drop(views.borrow_and_update()),
                     Err(_) => break,
@@ -206,7 +206,6 @@ impl RotationTask {
         self.flush().await;
         // These tasks hold the data directory.
         self.syncer.in_flight.shutdown().await;
-        self.switch.leaving.shutdown().await;
     }
 
     /// Forgets the gone peers whose lease has ended.
@@ -215,17 +214,14 @@ impl RotationTask {
         let view = self.parts.handle.view.borrow().clone();
         let Leases { ended, next_end } = Leases::of(&view, &roster, self.parts.unix());
         self.lease_end = next_end.map(Duration::from_secs);
-        let networks = self.switch.networks.borrow().clone();
         for peer in ended {
-            for network in networks.iter().filter(|it| it.view().absent(&peer).is_some()) {
-                network.send(Input::Forget(peer)).await;
-            }
+            self.parts.node.send(Input::Forget(peer)).await;
         }
     }
 
     fn log_standing(&mut self) {
-        if self.parts.role == Role::Member {
-            let responder = self.switch.networks.borrow()[0].responder.clone();
+        if self.parts.node.context.role == Role::Member {
+            let responder = self.parts.node.responder();
             self.standing.observe(&responder.standing(), self.parts.now().mono);
         }
     }
@@ -235,7 +231,7 @@ impl RotationTask {
         let own = self.parts.handle.lock().next_due(now.unix);
         let own = own.into_iter().chain(self.lease_end).min();
         let own = own.map(|at| now.mono + at.saturating_sub(now.unix).clamp(MIN_WAIT, MAX_WAIT));
-        [own, self.standing.due, self.syncer.due(), self.switch.due(), self.saver.due()]
+        [own, self.standing.due, self.syncer.due(), self.follow_at, self.saver.due()]
             .into_iter()
             .flatten()
             .min()
@@ -257,13 +253,10 @@ impl RotationTask {
             self.start_save();
         }
         self.syncer.run_due().await;
-        self.switch.run_due().await;
+        self.follow_if_due().await;
     }
 
     async fn on_hint(&mut self, hint: KeyringHint) {
-        if let KeyringHint::Entered(peer, proof) = &hint {
-            return self.switch.on_entered(*peer, proof).await;
-        }
         self.settle_due().await;
         if let Some(source) = self.syncer.on_hint(hint) {
             self.commit(Some(&source.into())).await;
@@ -321,8 +314,8 @@ impl RotationTask {
     async fn on_change(&mut self, change: SecretsChange) -> Result<(), Refusal> {
         self.settle_due().await;
         let (keys, now) = (&self.keys, self.parts.now().unix);
-        let networks = self.switch.networks.borrow().clone();
-        let known = |network: &Network| known_in(&networks, network);
+        let view = self.parts.node.view();
+        let known = |network: &Network| known_in(&view, network.tag());
         match (change, &mut *self.parts.handle.lock()) {
             (SecretsChange::Secrets(change), secrets) => {
                 secrets.change(change, keys, known, fresh_secret(), now)
@@ -339,7 +332,7 @@ impl RotationTask {
     }
 
     async fn on_invitation(&mut self, invitation: &RosterInvitation) {
-        let name = self.parts.live.name().await;
+        let name = self.parts.node.name.borrow().clone();
         self.parts.handle.lock().offer_invitation(invitation, &self.keys.identity, name);
         self.commit(None).await;
     }
@@ -352,7 +345,7 @@ impl RotationTask {
             self.kept_trust.clear();
         }
         self.trust();
-        self.syncer.restart().await;
+        self.syncer.restart();
         self.parts.handle.lock().require_save();
         self.commit(None).await;
         let _ = timeout(SAVE_TIMEOUT, self.flush()).await;
@@ -374,7 +367,7 @@ impl RotationTask {
             self.warn_of_dropped_exclusions(&before);
         }
         self.warn_of_size();
-        self.switch.restrict().await;
+        self.restrict().await;
         #[cfg(feature = "blobs")]
         if before.last_compromised() != self.applied.last_compromised()
             || (self.applied.lacks_exclusion && !before.lacks_exclusion)
@@ -393,9 +386,7 @@ impl RotationTask {
             let (n_accepted, network) = (self.applied.wanted.len() - 1, self.applied.wanted[0]);
             info!(event = "secrets_changed", version, %network, n_accepted, "secrets changed");
             let is_news = source.is_none() && before.keyring != self.applied.keyring;
-            let source = source
-                .map(|addr| Source { addr, sends_proofs: self.syncer.has_updates_of(&addr.id) });
-            self.switch.follow(source, is_news).await;
+            self.follow(source, is_news).await;
         }
     }
 
@@ -427,14 +418,9 @@ impl RotationTask {
     }
 }
 
-/// Returns the peers that have announced themselves in `network`, including departed ones. Its
-/// views also list peers that were inherited from older networks, and may never have been members.
-fn known_in(networks: &Networks, network: &Network) -> BTreeSet<PublicKey> {
-    let views = networks.iter().map(|it| it.view());
-    let entries = views.flat_map(|view| {
-        let gone = view.gone().into_iter().map(|peer| peer.entry);
-        view.entries.iter().cloned().chain(gone).collect::<Vec<_>>()
-    });
-    let own = entries.filter(|it| it.announcement.network_tag == network.tag());
-    own.map(|it| it.node_id()).collect()
+/// Returns the peers that have announced themselves under a secret, including departed ones.
+fn known_in(view: &View, tag: NetworkTag) -> BTreeSet<PublicKey> {
+    let present = view.entries.iter().filter(|it| view.entry_in(tag, &it.node_id()).is_some());
+    let gone = view.gone_unsorted().map(|it| &it.entry).filter(|it| it.tag() == tag);
+    present.chain(gone).map(|it| it.node_id()).collect()
 }

@@ -31,7 +31,7 @@ pub(super) struct Bounds {
     /// How long a dead peer may be listed during other faults.
     pub(super) dead_during_faults: Duration,
     /// Whether starved hosts count as reachable, and the bound for a healthy network also applies
-    /// to a host that shuts down, and during a change of the secret.
+    /// to a host that shuts down.
     pub(super) is_strict: bool,
 }
 
@@ -101,20 +101,19 @@ pub(super) fn check_with(history: &History, bounds: Bounds) -> Verdict {
 
 impl Checker<'_> {
     fn now(&self) -> Duration {
-        self.cluster.networks.now
+        self.cluster.network.now
     }
 
     fn run(&mut self) -> Verdict {
         let recovered = self.cluster.history.end() + RECOVERY;
         self.run_until(recovered)?;
         self.check_lists()?;
-        let bytes =
-            |it: &Self| it.cluster.networks.all.iter().map(|it| it.counts.bytes).sum::<u64>();
+        let bytes = |it: &Self| it.cluster.network.counts.bytes;
         let before = bytes(self);
         self.run_until(recovered + REST)?;
         self.check_lists()?;
         self.check_none_is_joining()?;
-        let n_nodes = self.cluster.hosts.iter().flat_map(Host::networks).count().max(1) as u64;
+        let n_nodes = self.cluster.hosts.iter().flat_map(Host::topics).count().max(1) as u64;
         // Nodes that started together may all verify a peer and sync in this time.
         let rate =
             ((bytes(self) - before) / n_nodes).saturating_sub(2 * REQUEST_BYTES) / REST.as_secs();
@@ -148,7 +147,7 @@ impl Checker<'_> {
     }
 
     fn update_truth(&mut self) {
-        let (now, network) = (self.now(), &self.cluster.networks.all[0]);
+        let (now, network) = (self.now(), &self.cluster.network);
         let since = |old: Option<Duration>, holds: bool| holds.then(|| old.unwrap_or(now));
         let moves =
             self.cluster.history.steps.iter().filter(|it| it.fault == Fault::Move && it.at == now);
@@ -282,8 +281,7 @@ impl Checker<'_> {
         let Some(died_at) = self.died_at[dead] else { return Ok(()) };
         let Bounds { dead_during_faults, is_strict } = self.bounds;
         let steps = self.cluster.history.steps.iter();
-        let steps =
-            steps.filter(|it| !is_strict || !it.fault.changes_secret() && !it.hosts.is_empty());
+        let steps = steps.filter(|it| !it.fault.changes_secret());
         let mut recent =
             steps.filter(|it| it.at < died_at + DEAD_FOR && died_at < it.end() + RECOVERY);
         let is_calm = recent.all(|it| {

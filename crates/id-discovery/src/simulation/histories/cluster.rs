@@ -1,4 +1,4 @@
-//! Runs the hosts of a history. Each secret has its own [`Network`], and all advance in lockstep.
+//! Runs the hosts of a history.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -31,53 +31,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// The timeout of a request for a keyring.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The networks of all secrets so far. A host has the same [`Id`] and the same faults in each.
-pub(super) struct Networks {
-    pub(super) all: Vec<Network>,
-    pub(super) now: Duration,
-    pub(super) rng: StdRng,
-}
-
-impl Networks {
-    /// Returns the index of a network, and creates it if necessary.
-    pub(super) fn index_of(&mut self, keys: &NetworkKeys) -> usize {
-        self.all.iter().position(|it| it.keys.tag() == keys.tag()).unwrap_or_else(|| {
-            let (mut new, first) = (Network::new(self.rng.random()), &self.all[0]);
-            for node in &first.nodes {
-                new.add_host(node.group);
-            }
-            (new.keys, new.now) = (keys.clone(), self.now);
-            (new.faults, new.undialable) = (first.faults.clone(), first.undialable.clone());
-            self.all.push(new);
-            self.all.len() - 1
-        })
-    }
-
-    /// Advances all networks by one tick. A host has one processor, so its work in one network
-    /// throttles it in all. The first network to run varies, or it would starve the others.
-    fn tick(&mut self) {
-        let n = self.all.len();
-        let first = StdRng::seed_from_u64(self.now.as_millis() as u64).random_range(0..n);
-        for index in (first..n).chain(0..first) {
-            self.all[index].run_for(TICK);
-            let faults = self.all[index].faults.clone();
-            self.all.iter_mut().for_each(|it| it.faults.clone_from(&faults));
-        }
-        self.now += TICK;
-    }
-
-    pub(super) fn step(&mut self, index: usize, id: Id, input: Input<'_>) {
-        self.all[index].with(id, |node, world| node.step(input, world));
-    }
-
-    pub(super) fn fresh_secret(&mut self) -> String {
-        self.rng.random::<u128>().to_string()
-    }
-}
-
 pub(super) struct Cluster<'a> {
     pub(super) history: &'a History,
-    pub(super) networks: Networks,
+    pub(super) network: Network,
     pub(super) hosts: Vec<Host>,
 }
 
@@ -102,20 +58,25 @@ impl<'a> Cluster<'a> {
                     operator: (id == OPERATOR).then(|| operator.clone()),
                 },
                 bootstrap: bootstrap.iter().map(|peer| key(*peer).public().into()).collect(),
-                params: NodeParams { clock_error, has_reader: true, ..NodeParams::default() },
+                params: NodeParams {
+                    clock_error,
+                    has_reader: true,
+                    is_earlier: history.layout.earlier.contains(&id),
+                    ..NodeParams::default()
+                },
                 secrets: Secrets::new(
                     first.nodes[id].key,
                     wanted,
                     [operator.public()].into(),
                     Default::default(),
                 ),
-                is_earlier: history.layout.earlier.contains(&id),
+                rng: StdRng::seed_from_u64(history.seed ^ (id as u64) << 32),
                 process: None,
             }
         };
         let hosts = history.layout.bootstrap.iter().map(host).collect();
-        let networks = Networks { all: vec![first], now: Duration::ZERO, rng };
-        let mut cluster = Self { history, networks, hosts };
+
+        let mut cluster = Self { history, network: first, hosts };
         if history.rules == Rules::Roster {
             cluster.enrol_all();
         }
@@ -123,17 +84,17 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn key(&self, id: Id) -> PublicKey {
-        self.networks.all[0].nodes[id].key
+        self.network.nodes[id].key
     }
 
     pub(super) fn id(&self, key: &PublicKey) -> Id {
-        self.networks.all[0].ids[&short(key)]
+        self.network.ids[&short(key)]
     }
 
     /// Returns whether the host runs and is not paused.
     pub(super) fn is_awake(&self, id: Id) -> bool {
-        let paused_until = self.networks.all[0].faults[id].paused_until;
-        self.hosts[id].process.is_some() && self.networks.now >= paused_until
+        let paused_until = self.network.faults[id].paused_until;
+        self.hosts[id].process.is_some() && self.network.now >= paused_until
     }
 
     fn enrol_all(&mut self) {
@@ -150,8 +111,8 @@ impl<'a> Cluster<'a> {
 
     /// Advances by one tick. Returns whether a fault has begun or ended.
     pub(super) fn tick(&mut self) -> bool {
-        self.networks.tick();
-        let (now, steps) = (self.networks.now, &self.history.steps);
+        self.network.run_for(TICK);
+        let (now, steps) = (self.network.now, &self.history.steps);
         let has_changed = now <= start_of(self.hosts.len())
             || steps.iter().any(|step| now == step.at || now == step.end());
         if has_changed {
@@ -168,10 +129,10 @@ impl<'a> Cluster<'a> {
 
     /// Derives the state of each host from the active steps.
     fn apply_faults(&mut self) {
-        let now = self.networks.now;
+        let now = self.network.now;
         let active = self.history.steps.iter().enumerate().filter(|(_, it)| it.is_active(now));
         for host in &mut self.hosts {
-            let mut faults = Faults { has_endpoint: now >= start_of(host.id), ..Faults::default() };
+            let (mut faults, mut is_on) = (Faults::default(), now >= start_of(host.id));
             let (mut group, mut is_graceful) = (0, true);
             for (index, step) in active.clone() {
                 if matches!(&step.fault, Fault::Block(to) if to.contains(&host.id)) {
@@ -179,8 +140,8 @@ impl<'a> Cluster<'a> {
                 }
                 match step.fault {
                     _ if !step.hosts.contains(&host.id) => {}
-                    Fault::Crash => (faults.has_endpoint, is_graceful) = (false, false),
-                    Fault::Stop => faults.has_endpoint = false,
+                    Fault::Crash => (is_on, is_graceful) = (false, false),
+                    Fault::Stop => is_on = false,
                     Fault::Pause => {
                         faults.paused_until = faults.paused_until.max(step.end());
                         // Its connections do not outlast the pause.
@@ -195,12 +156,10 @@ impl<'a> Cluster<'a> {
                     _ => {}
                 }
             }
-            for network in &mut self.networks.all {
-                (network.faults[host.id], network.nodes[host.id].group) = (faults, group);
-            }
-            match (faults.has_endpoint, &host.process) {
-                (true, None) if now >= faults.paused_until => host.start(&mut self.networks),
-                (false, Some(_)) => host.stop(is_graceful, &mut self.networks),
+            (self.network.faults[host.id], self.network.nodes[host.id].group) = (faults, group);
+            match (is_on, &host.process) {
+                (true, None) if now >= faults.paused_until => host.start(&mut self.network),
+                (false, Some(_)) => host.stop(is_graceful, &mut self.network),
                 _ => {}
             }
         }
@@ -226,20 +185,20 @@ impl<'a> Cluster<'a> {
 
     fn change_address(&mut self, id: Id) {
         if self.is_awake(id) {
-            let (host, networks) = (&mut self.hosts[id], &mut self.networks);
+            let (host, network) = (&mut self.hosts[id], &mut self.network);
             host.params.n_moves += 1;
-            networks.all.iter_mut().for_each(|network| network.break_links(id));
-            host.apply(|| Event::OwnChanged(host.params.facts()).into(), networks);
-            host.apply(|| Input::AddressGained, networks);
+            network.break_links(id);
+            host.step(Event::OwnChanged(host.params.facts()).into(), network);
+            host.step(Input::AddressGained, network);
         }
     }
 
     fn tag(&mut self, id: Id, is_large: bool) {
         if self.is_awake(id) {
-            let value = format!("{:?}", self.networks.now).repeat(if is_large { 100 } else { 1 });
+            let value = format!("{:?}", self.network.now).repeat(if is_large { 100 } else { 1 });
             let host = &mut self.hosts[id];
             host.params.tags = Tags::new([("v", value)]).expect("valid tags");
-            host.apply(|| Input::Tags(host.params.tags.clone()), &mut self.networks);
+            host.step(Input::Tags(host.params.tags.clone()), &mut self.network);
         }
     }
 
@@ -251,31 +210,30 @@ impl<'a> Cluster<'a> {
     /// Requests a change at the operator's host, which may be down or refuse it.
     fn operate(&mut self, change: SecretChange) {
         let (is_awake, members) = (self.is_awake(OPERATOR), self.members());
-        let (host, fresh) = (&mut self.hosts[OPERATOR], self.networks.fresh_secret());
-        let unix = host.params.clock(self.networks.now).unix;
+        let host = &mut self.hosts[OPERATOR];
+        let fresh = Host::fresh_secret(&mut host.rng);
+        let unix = host.params.clock(self.network.now).unix;
         if is_awake
             && host.secrets.change(change, &host.keys, |_| members.clone(), fresh, unix).is_ok()
         {
-            host.commit(None, &mut self.networks);
+            host.commit(None, &mut self.network);
         }
     }
 
     fn poll(&mut self, id: Id) {
-        let now = self.networks.now;
+        let now = self.network.now;
         let ended = self.hosts[id].running().requests.extract_if(.., |(at, ..)| now >= *at);
         for (_, has_arrived, job) in ended.collect::<Vec<_>>() {
             self.complete(id, job, has_arrived);
         }
-        for job in self.hosts[id].poll(&mut self.networks) {
+        for job in self.hosts[id].poll(&mut self.network) {
             let peer = self.id(&job.peer.id);
-            // The request may use the path of a link in any network.
-            let index = self.networks.all.iter().position(|it| it.are_linked(id, peer));
-            let mut world = World { network: &mut self.networks.all[index.unwrap_or(0)], me: id };
+            let mut world = World { network: &mut self.network, me: id };
             let took = world.handshake(peer, 4, REQUEST_TIMEOUT);
             world.counts().bytes += took.map_or(0, |_| REQUEST_BYTES);
             world.counts().connections += u64::from(took.is_some());
-            for network in self.networks.all.iter_mut().filter(|_| took.is_some()) {
-                network.mappings.insert((peer, id), now + REQUEST_TIMEOUT);
+            if took.is_some() {
+                self.network.mappings.insert((peer, id), now + REQUEST_TIMEOUT);
             }
             let at = now + took.unwrap_or(REQUEST_TIMEOUT);
             self.hosts[id].running().requests.push((at, took.is_some(), job));
@@ -285,11 +243,14 @@ impl<'a> Cluster<'a> {
     /// Serves a request for the keyring, and hands the response to its caller.
     fn complete(&mut self, id: Id, job: SyncJob, has_arrived: bool) {
         let (now, is_pull) =
-            (self.hosts[id].params.clock(self.networks.now), job.kind == SyncKind::Pull);
+            (self.hosts[id].params.clock(self.network.now), job.kind == SyncKind::Pull);
         let (caller, peer, unix) = (self.key(id), self.id(&job.peer.id), now.unix.as_secs());
         let request = self.hosts[id].secrets.request(&job.peer.id, is_pull);
         let response = self.hosts[peer].secrets.respond(&caller, &request, || true, unix);
-        let Some(response) = response.ok().filter(|_| has_arrived && self.is_awake(peer)) else {
+        let notice = || self.hosts[peer].secrets.revocation_notice(&caller, request.summary);
+        let Some(response) =
+            response.ok().or_else(notice).filter(|_| has_arrived && self.is_awake(peer))
+        else {
             return self.hosts[id].running().syncer.on_failed(job, now.mono);
         };
         if !is_pull && request.summary != response.summary {
@@ -298,7 +259,7 @@ impl<'a> Cluster<'a> {
         let (host, theirs) = (&mut self.hosts[id], Some(response.summary));
         let has_changed = is_pull && host.secrets.merge(response, unix);
         if has_changed {
-            host.commit(Some(job.peer.id), &mut self.networks);
+            host.commit(Some(job.peer.id), &mut self.network);
         }
         if let Some(process) = &mut host.process {
             process.syncer.on_response(job, theirs, has_changed, &host.secrets, now.mono);

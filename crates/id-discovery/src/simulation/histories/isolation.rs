@@ -33,11 +33,11 @@ fn generate(seed: u64) -> History {
 /// Returns the first short answer that claims success, or else the doubt that has not ended.
 fn find_wrong_answer(history: &History) -> Option<String> {
     let (mut cluster, mut doubt) = (Cluster::new(history), None);
-    while cluster.networks.now < history.end() + Duration::from_secs(45) {
+    while cluster.network.now < history.end() + Duration::from_secs(45) {
         cluster.tick();
-        let (host, now) = (&cluster.hosts[PATIENT], cluster.networks.now);
+        let (host, now) = (&cluster.hosts[PATIENT], cluster.network.now);
         let Some(view) = host.view().filter(|_| now >= history.steps[0].at) else { continue };
-        doubt = host.listing(view, now).doubt();
+        doubt = host.listing(now).doubt();
         if doubt.is_none() && view.entries.len() < history.layout.len() - 1 {
             return Some(format!("at {now:?}, a complete list has {} peers", view.entries.len()));
         }

@@ -21,12 +21,9 @@ use crate::{
 
 /// Runs for `secs`, and returns the connections and the bytes per host.
 fn run(cluster: &mut Cluster<'_>, secs: u64) -> (f64, f64) {
-    let totals = |it: &Cluster<'_>| {
-        let counts = it.networks.all.iter().map(|it| &it.counts);
-        counts.fold((0, 0), |sum, it| (sum.0 + it.connections, sum.1 + it.bytes))
-    };
-    let (before, until) = (totals(cluster), cluster.networks.now + Duration::from_secs(secs));
-    while cluster.networks.now < until {
+    let totals = |it: &Cluster<'_>| (it.network.counts.connections, it.network.counts.bytes);
+    let (before, until) = (totals(cluster), cluster.network.now + Duration::from_secs(secs));
+    while cluster.network.now < until {
         cluster.tick();
     }
     let (after, n) = (totals(cluster), cluster.hosts.len() as f64);
@@ -37,11 +34,11 @@ fn run(cluster: &mut Cluster<'_>, secs: u64) -> (f64, f64) {
 fn enrol(cluster: &mut Cluster<'_>) -> (f64, f64) {
     let (invitation, newcomer) = (key(5000), key(5001));
     let host = &mut cluster.hosts[OPERATOR];
-    let unix = host.params.clock(cluster.networks.now).unix;
+    let unix = host.params.clock(cluster.network.now).unix;
     let (key, name) = (invitation.public(), Some("attic".to_owned()));
     let invite = RosterChange::Invite { key, name, valid_secs: 3600, lease_secs: None };
     host.secrets.change_roster(&invite, &host.keys, String::new(), unix).unwrap();
-    host.commit(None, &mut cluster.networks);
+    host.commit(None, &mut cluster.network);
     let invited = run(cluster, 2);
     let sponsor = cluster.hosts.last_mut().unwrap();
     let roster = sponsor.secrets.roster().unwrap().id();
@@ -49,7 +46,7 @@ fn enrol(cluster: &mut Cluster<'_>) -> (f64, f64) {
     let join = RecordAction::Join { voucher, name: None };
     let join = SignedRecord::sign(roster, join, unix.as_secs(), &newcomer).unwrap();
     sponsor.secrets.sponsor(&newcomer.public(), join.bytes(), unix).unwrap();
-    sponsor.commit(None, &mut cluster.networks);
+    sponsor.commit(None, &mut cluster.network);
     let joined = run(cluster, 8);
     let is_known =
         |it: &super::host::Host| it.secrets.is_listed(&newcomer.public(), unix.as_secs());
@@ -84,7 +81,7 @@ fn check_costs(n: usize) {
     assert!(enrolment.0 <= 0.1 && enrolment.1 <= 8_000.0, "{enrolment:?}");
     assert!(revocation.0 <= 7.0 && revocation.1 <= 100_000.0 + 1100.0 * n as f64, "{revocation:?}");
     for host in cluster.hosts.iter_mut().filter(|it| it.id != n / 2) {
-        assert_eq!((host.networks().len(), host.view().unwrap().entries.len()), (1, n - 2));
+        assert_eq!((host.topics().len(), host.view().unwrap().entries.len()), (1, n - 2));
         assert!(!host.running().events.iter().any(is_false_departure));
     }
 }
@@ -136,28 +133,6 @@ fn restart_of_all_takes_a_few_connections_each() {
 #[test]
 fn restart_of_one_waits_for_no_other() {
     assert_eq!(restart(24, 7..8).0, Duration::from_secs(1));
-}
-
-/// This shows the longer wait. Some hosts give up nevertheless, and report members as lost, which
-/// [`super::secret_changes`] pins.
-#[test]
-#[ignore = "long"]
-fn starved_hosts_wait_for_each_other_after_a_revocation() {
-    let n = 24;
-    let steps = vec![
-        Step::new(50.0, Fault::Starve(2000), 0..n, 150.0),
-        Step::new(70.0, Fault::Revoke, [n - 1], 0.0),
-    ];
-    let history = History { seed: 1, rules: Rules::Roster, layout: Layout::open(n), steps };
-    let cluster = &mut Cluster::new(&history);
-    run(cluster, 200);
-    let waits: Vec<_> = cluster.hosts.iter().map(|it| it.networks().len() == 2).collect();
-    assert!(waits.contains(&true), "long after the usual 40 s");
-    run(cluster, 60);
-    for host in &mut cluster.hosts[..n - 1] {
-        assert_eq!(host.view().unwrap().entries.len(), n - 2);
-        assert!(!waits[host.id] || !host.running().events.iter().any(is_false_departure));
-    }
 }
 
 /// Returns a history of a large network with a roster, whose secret changes during the faults. In

@@ -1,20 +1,20 @@
-//! Histories that break the ordinary guarantees only because the secret changes.
-//!
-//! Each secret has its own table and failure detector, and docs/failure-detection.md lists the
-//! resulting limits. These tests pin them: a history must fail the [strict](Bounds::STRICT) check,
-//! and pass it without its changes of the secret. A test fails when its limit has gone.
+//! Changes of the secret under the [strict](Bounds::STRICT) check, in which slow hosts count as
+//! reachable. A history whose faults break a guarantee even without the change is not held against it.
 
 use std::time::Duration;
 
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{
-    MISSED_CRASH_SEED, REVOKED_BRIDGE_SEED,
     checker::{Bounds, Broken, check, check_with},
     history::{Fault, History, Layout, OPERATOR, Rules, Step},
     seeds_by_hand,
 };
 use crate::simulation::tests::report;
+
+use super::{cluster::Cluster, host::Host};
+use crate::core::PeerEvent;
+use id_proto::PeerState;
 
 const REVOKED_AT: f64 = 100.0;
 
@@ -22,9 +22,9 @@ const REVOKED_AT: f64 = 100.0;
 fn broken_by_change(history: &History) -> Option<Broken> {
     let (broken, what) = check_with(history, Bounds::STRICT).err()?;
     let mut control = history.clone();
-    // A delay of no host keeps the length of the history.
+    // A secret that is never added keeps the length of the history.
     for step in control.steps.iter_mut().filter(|it| it.fault.changes_secret()) {
-        (step.fault, step.hosts) = (Fault::Delay(0), Vec::new());
+        (step.fault, step.hosts) = (Fault::UseSecret, Vec::new());
     }
     check_with(&control, Bounds::STRICT).ok()?;
     report(&format!("SEED={} {broken:?} {what}: {history}", history.seed));
@@ -46,52 +46,98 @@ fn generate(seed: u64) -> History {
     History { seed, rules: Rules::Roster, layout: Layout::open(n), steps }
 }
 
-#[test]
-#[ignore = "fails at the pinned limits; N is the number of histories, SEED the first seed"]
-fn strict_revocations_by_hand() {
-    let failed = seeds_by_hand(300).filter(|seed| broken_by_change(&generate(*seed)).is_some());
+fn check_strictly(histories: impl Iterator<Item = History>) {
+    let failed = histories.filter(|it| broken_by_change(it).is_some()).map(|it| it.seed);
     assert_eq!(failed.collect::<Vec<_>>(), [0; 0]);
 }
 
+fn assert_strict(history: &History) {
+    assert_eq!(check_with(history, Bounds::STRICT), Ok(()), "{history}");
+}
+
 #[test]
-#[ignore = "long"]
-fn slow_members_are_reported_lost() {
-    assert_eq!(broken_by_change(&generate(18)), Some(Broken::FalseDeparture));
+#[ignore = "takes minutes; N is the number of histories, SEED the first seed"]
+fn strict_revocations_by_hand() {
+    check_strictly(seeds_by_hand(300).map(generate));
 }
 
 #[test]
 #[ignore = "long"]
-fn member_that_goes_after_its_handover_stays_listed() {
+fn slow_members_stay_listed() {
+    assert_strict(&generate(18));
+}
+
+#[test]
+#[ignore = "long"]
+fn member_that_goes_after_it_has_followed_is_reported_in_time() {
     // It crashes in the first, and shuts down in the second.
-    for seed in [8, 10] {
-        assert_eq!(broken_by_change(&generate(seed)), Some(Broken::DeadListed), "{seed}");
-    }
+    [8, 10].into_iter().for_each(|seed| assert_strict(&generate(seed)));
 }
 
 #[test]
 #[ignore = "long"]
-fn starved_hosts_report_each_other_as_lost() {
+fn starved_hosts_stay_listed() {
     let steps = vec![
         Step::new(50.0, Fault::Starve(2000), 0..24, 150.0),
         Step::new(70.0, Fault::Revoke, [23], 0.0),
     ];
-    let history = History { seed: 1, rules: Rules::Roster, layout: Layout::open(24), steps };
-    assert_eq!(broken_by_change(&history), Some(Broken::FalseDeparture));
+    assert_strict(&History { seed: 1, rules: Rules::Roster, layout: Layout::open(24), steps });
+}
+
+/// The revoked host is the only link between two groups behind NAT.
+#[test]
+#[ignore = "long"]
+fn revoked_bridge_causes_no_false_report() {
+    assert_strict(&History::generate(437));
+}
+
+/// Paused hosts of a large network miss a crash and two revocations.
+#[test]
+#[ignore = "long"]
+fn missed_crash_is_reported_in_time() {
+    assert_eq!(check(&History::generate(9978)), Ok(()));
+}
+
+/// Runs a history, and passes each host to `inspect` after each tick.
+fn observe(history: &History, mut inspect: impl FnMut(Duration, &mut Host)) {
+    let mut cluster = Cluster::new(history);
+    while cluster.network.now < history.end() + Duration::from_secs(20) {
+        cluster.tick();
+        let running = cluster.hosts.iter_mut().filter(|it| it.process.is_some());
+        running.for_each(|host| inspect(cluster.network.now, host));
+    }
+}
+
+/// A new secret does not erase the delay that the first pause has taught the others.
+#[test]
+fn member_that_pauses_repeatedly_is_reported_once() {
+    let pauses = (0..4).map(|n| Step::new(40.0 + 20.0 * f64::from(n), Fault::Pause, [3], 6.0));
+    let steps = pauses.chain([Step::new(70.0, Fault::Revoke, [7], 0.0)]).collect();
+    let history = History { seed: 1, rules: Rules::Roster, layout: Layout::open(8), steps };
+    let mut n_reports = [0; 2];
+    observe(&history, |now, host| {
+        let events = std::mem::take(&mut host.running().events).into_iter();
+        let lost =
+            events.filter(|it| matches!(it, PeerEvent::Lost(it) if it.state() == PeerState::Lost));
+        n_reports[usize::from(now.as_secs() >= 60)] += if host.id < 3 { lost.count() } else { 0 };
+    });
+    assert_eq!(n_reports, [3, 0]);
 }
 
 #[test]
-#[ignore = "long"]
-fn revoked_bridge_causes_false_reports() {
-    let history = History::generate(REVOKED_BRIDGE_SEED);
-    assert_eq!(broken_by_change(&history), Some(Broken::FalseDeparture));
-}
-
-#[test]
-#[ignore = "long"]
-fn handover_delays_the_report_of_a_missed_crash() {
-    let history = History::generate(MISSED_CRASH_SEED);
-    let verdict = check(&history).map_err(|(broken, _)| broken);
-    assert_eq!(verdict, Err(Broken::DeadListed), "the sweep no longer needs its exception");
-    let bounds = Bounds { dead_during_faults: Duration::from_secs(125), ..Bounds::DOCUMENTED };
-    assert_eq!(check_with(&history, bounds), Ok(()));
+fn revocations_in_a_loop_do_not_stack_topics() {
+    let steps = (8..18).map(|id| {
+        [Fault::Revoke, Fault::Crash].map(|it| Step::new(22.0 + id as f64, it, [id], 0.0))
+    });
+    let history = History {
+        seed: 1,
+        rules: Rules::Roster,
+        layout: Layout::open(18),
+        steps: steps.flatten().collect(),
+    };
+    let mut most = 0;
+    observe(&history, |_, host| most = most.max(host.topics().len()));
+    // A node keeps a topic until it has the newer announcements, which takes a few seconds.
+    assert!((2..=5).contains(&most), "{most}");
+    assert_strict(&history);
 }

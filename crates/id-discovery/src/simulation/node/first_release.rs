@@ -35,7 +35,10 @@ impl Node {
         let others = members.entries().map(|entry| entry.node_id());
         let others = others.filter(|peer| !members.neighbours().contains(peer));
         first.wanted = others.sample(&mut first.rng, 16).into_iter().collect();
-        first.wanted.iter().for_each(|peer| world.probe(world.id(peer), DIAL_TIMEOUT));
+        first
+            .wanted
+            .iter()
+            .for_each(|peer| world.probe(world.id(peer), &[world.network.topic], DIAL_TIMEOUT));
     }
 
     /// Joins a probed peer if the first-release node still needs neighbours.

@@ -4,6 +4,11 @@ use id_proto::iroh_base::PublicKey;
 use iroh_gossip::api::Event as TopicEvent;
 
 use super::Node;
+use super::Topic;
+use crate::core::{
+    membership::TopicPlan,
+    overlay::{Priority, TopicOutput},
+};
 use crate::{
     core::{
         KeyringHint,
@@ -13,6 +18,8 @@ use crate::{
     gossip::{Notice, mesh, wire},
     simulation::{DIAL_TIMEOUT, Message, SimEvent, World},
 };
+use id_proto::NetworkTag;
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 impl Node {
     pub(super) fn perform_all(&mut self, outputs: Vec<Output>, world: &mut World<'_>) {
@@ -22,24 +29,16 @@ impl Node {
             world.trace(&output);
             match output {
                 Output::Effect(effect) => self.perform(effect, world),
-                Output::Join(peer) => self.gossip(mesh::Input::Join(vec![peer]), world),
-                // The first release sends no `Neighbor` requests of its own, and joins instead.
-                Output::RequestNeighbour(peer, crate::core::overlay::Priority::High)
-                    if is_first =>
-                {
-                    self.gossip(mesh::Input::Join(vec![peer]), world);
+                Output::In(tag, output) => {
+                    self.in_topic(tag, world, |node, world| node.perform_in(output, world))
                 }
-                // It has neither a failure detector nor tag sets.
-                Output::RequestNeighbour(..) | Output::PollLinks(_) | Output::RequestTags(_)
-                    if is_first => {}
+                Output::Topics(plans) => self.set_topics(&plans, world),
+                // The first release has neither a failure detector nor tag sets.
+                Output::PollLinks(_) | Output::RequestTags(_) if is_first => {}
                 Output::RequestTags(request) => world.request_tags(request),
-                Output::SendDigest(peer, digest) => {
-                    self.send(peer, Notice::Digest(digest).to_frame(), world)
-                }
-                Output::MeshPolicy(policy) => self.gossip(mesh::Input::Policy(policy), world),
-                Output::GraftAll => self.gossip(mesh::Input::GraftAll, world),
+                Output::GraftAll => self
+                    .in_each_topic(world, |node, world| node.gossip(mesh::Input::GraftAll, world)),
                 Output::PollLinks(at) => poll = Some(at),
-                Output::Ping(peers) => self.gossip(mesh::Input::Ping(peers), world),
                 Output::Silence { .. } | Output::Stalled(_) => {}
                 Output::Emit(event) => match self.reports() {
                     Some(reports) => reports.events.push(event),
@@ -47,13 +46,68 @@ impl Node {
                 },
                 Output::RequestKeyring(peer) => self.hint(|| Some(KeyringHint::Elsewhere(peer))),
                 Output::ObservedAddrsChanged => {}
-                Output::Disconnect(peer) => self.disconnect(world.id(&peer), world),
-                Output::RequestNeighbour(peer, priority) => {
-                    self.gossip(mesh::Input::RequestNeighbour(peer, priority), world);
+                Output::Disconnect(peer) => {
+                    self.in_each_topic(world, |node, world| node.disconnect(world.id(&peer), world))
                 }
             }
         }
-        poll.into_iter().for_each(|at| self.poll_links(at, world));
+        if let Some(at) = poll {
+            self.in_each_topic(world, |node, world| node.poll_links(at, world));
+        }
+    }
+
+    fn perform_in(&mut self, output: TopicOutput, world: &mut World<'_>) {
+        let (is_first, is_earlier) = (self.inner().first.is_some(), self.inner().is_earlier);
+        let input = match output {
+            TopicOutput::Broadcast(bytes) => mesh::Input::Broadcast(bytes),
+            TopicOutput::Join(peer) => mesh::Input::Join(vec![peer]),
+            // The first release sends no `Neighbor` requests of its own, and joins instead.
+            TopicOutput::RequestNeighbour(peer, Priority::High) if is_first => {
+                mesh::Input::Join(vec![peer])
+            }
+            TopicOutput::RequestNeighbour(..) if is_first => return,
+            TopicOutput::RequestNeighbour(peer, priority) => {
+                mesh::Input::RequestNeighbour(peer, priority)
+            }
+            TopicOutput::SendDigest(peer, digest) => {
+                return self.send(peer, Notice::Digest(digest).to_frame(), world);
+            }
+            TopicOutput::MeshPolicy(policy) => mesh::Input::Policy(policy),
+            TopicOutput::Ping(peers) => mesh::Input::Ping(peers),
+            TopicOutput::Prove(..) if is_earlier => return,
+            TopicOutput::Prove(peer, proof) => mesh::Input::Notify(peer, Notice::Entered(proof)),
+            TopicOutput::Proven(peer) => {
+                let peer = world.id(&peer);
+                return self.topic(world).into_iter().for_each(|it| _ = it.proven.insert(peer));
+            }
+        };
+        self.gossip(input, world);
+    }
+
+    /// Enters and leaves topics, and closes the links that their access lists deny.
+    fn set_topics(&mut self, plans: &[TopicPlan], world: &mut World<'_>) {
+        let rank = |tag: NetworkTag| plans.iter().position(|it| it.network.tag() == tag);
+        for tag in self.topics().into_iter().filter(|tag| rank(*tag).is_none()) {
+            self.in_topic(tag, world, Self::quit);
+        }
+        for plan in plans {
+            self.in_topic(plan.network.tag(), world, |node, world| {
+                if node.topic(world).is_none() {
+                    let rng = StdRng::seed_from_u64(world.network.rng.random());
+                    let topic = Topic::new(node.key, &plan.network, |_| (), rng, world.network);
+                    node.inner.as_mut().expect("not a placeholder").topics.push(topic);
+                    node.gossip(mesh::Input::Join(Vec::new()), world);
+                }
+                for (peer, _) in node.links.of(world.network.topic) {
+                    if !plan.access.admits(&world.key(peer)) {
+                        node.disconnect(peer, world);
+                    }
+                }
+            });
+        }
+        let topics = &mut self.inner.as_mut().expect("not a placeholder").topics;
+        topics.retain(|it| rank(it.tag).is_some());
+        topics.sort_by_key(|it| rank(it.tag));
     }
 
     fn hint(&mut self, hint: impl FnOnce() -> Option<KeyringHint>) {
@@ -64,13 +118,10 @@ impl Node {
 
     fn perform(&mut self, effect: MemberEffect, world: &mut World<'_>) {
         match effect {
-            MemberEffect::Broadcast(bytes) => {
-                self.gossip(mesh::Input::Broadcast(bytes), world);
-            }
             MemberEffect::Probe(addr) => {
                 let timeout = self.members().dial_timeout(&addr.id);
                 let timeout = timeout.map_or(DIAL_TIMEOUT, |it| it.min(DIAL_TIMEOUT));
-                world.probe(world.id(&addr.id), timeout);
+                self.probe(world.id(&addr.id), timeout, world);
             }
             MemberEffect::SyncFrom(peer) => self.sync(world.id(&peer), world),
             MemberEffect::Forgotten { peer, reason } => {
@@ -80,15 +131,18 @@ impl Node {
             MemberEffect::Learned { entry, .. } => {
                 self.hint(|| Some(KeyringHint::Has(entry.node_id(), entry.announcement.keyring()?)))
             }
-            MemberEffect::Join(_) | MemberEffect::Judged(_) | MemberEffect::ReserveSeq(_) => {}
+            MemberEffect::Broadcast(_)
+            | MemberEffect::Join(_)
+            | MemberEffect::Judged(_)
+            | MemberEffect::ReserveSeq(_) => {}
         }
     }
 
     /// Steps the mesh. Events come last, as the actor receives them after the frames are sent.
     pub(super) fn gossip(&mut self, input: mesh::Input, world: &mut World<'_>) {
-        let inner = self.inner.as_mut().expect("not a placeholder");
-        let is_first = inner.first.is_some();
-        let mut outputs = inner.topic.handle(input, world.now());
+        let (is_first, is_earlier) = (self.inner().first.is_some(), self.inner().is_earlier);
+        let Some(topic) = self.topic(world) else { return };
+        let mut outputs = topic.mesh.handle(input, world.now());
         outputs.sort_by_key(|it| matches!(it, mesh::Output::Event(_)));
         for output in outputs {
             match output {
@@ -99,7 +153,7 @@ impl Node {
                 }
                 mesh::Output::Close(peer) => {
                     let peer = world.id(&peer);
-                    if let Some(link) = self.links.open.remove(&peer) {
+                    if let Some(link) = self.links.open.remove(&world.link(peer)) {
                         world.close(peer, link);
                     }
                 }
@@ -119,8 +173,8 @@ impl Node {
                 mesh::Output::Notice(peer, Notice::Roster(update)) => {
                     self.hint(|| Some(KeyringHint::Update(peer, update)))
                 }
-                mesh::Output::Notice(peer, Notice::Entered(proof)) => {
-                    self.hint(|| Some(KeyringHint::Entered(peer, proof)))
+                mesh::Output::Notice(peer, Notice::Entered(proof)) if !is_earlier => {
+                    self.step(Input::Proof(peer, proof), world)
                 }
                 mesh::Output::LimitReached => self.step(Input::LimitReached(self.key), world),
                 mesh::Output::PeerAddrs(..) | mesh::Output::Notice(..) => {}
@@ -150,33 +204,39 @@ impl Node {
         }
     }
 
-    /// Sends a notice if the peer is a neighbour.
+    /// Sends a notice in each topic in which the peer is a neighbour.
     pub(in crate::simulation) fn notify(
         &mut self,
         peer: PublicKey,
         notice: &Notice,
         world: &mut World<'_>,
     ) {
-        self.gossip(mesh::Input::Notify(peer, notice.clone()), world);
+        self.in_each_topic(world, |node, world| {
+            node.gossip(mesh::Input::Notify(peer, notice.clone()), world)
+        });
     }
 
     fn send(&mut self, peer: PublicKey, message: Message, world: &mut World<'_>) {
         let peer = world.id(&peer);
-        if let Some(link) = self.links.open.get(&peer) {
+        if let Some(link) = self.links.open.get(&world.link(peer)) {
             return world.send(peer, *link, message);
         }
-        let is_neighbour = self.members().neighbours().contains(&world.key(peer));
+        let is_neighbour = self.members().is_linked_in(world.network.topic, &world.key(peer));
         if self.inner().first.is_none()
             && !is_neighbour
-            && !self.links.waiting.contains_key(&peer)
+            && !self.links.waiting.contains_key(&world.link(peer))
             && wire::is_plumtree(&message)
         {
             return;
         }
-        let waiting = self.links.waiting.entry(peer).or_default();
+        let waiting = self.links.waiting.entry(world.link(peer)).or_default();
         waiting.push(message);
         if waiting.len() == 1 {
-            world.dial(peer, DIAL_TIMEOUT);
+            let is_proven = self.topic(world).is_some_and(|it| it.proven.remove(&peer));
+            match is_proven && world.network.are_linked(world.me, peer) {
+                true => world.share(peer),
+                false => world.dial(peer, DIAL_TIMEOUT),
+            }
         }
     }
 }

@@ -69,11 +69,11 @@ impl DataDir {
         self.write(KNOWN, &bytes)
     }
 
-    /// Omits a network that the node has left from later saves.
-    pub(crate) fn forget_network(&self, tag: NetworkTag) {
-        let mut peer_cache = self.peer_cache();
-        peer_cache.peers.remove(&tag);
-        peer_cache.known.remove(&tag);
+    /// Has later saves put a network's peers under the tag of its new secret.
+    pub(crate) fn rename_network(&self, old: NetworkTag, new: NetworkTag) {
+        let PeerCache { peers, known } = &mut *self.peer_cache();
+        peers.remove(&old).map(|it| peers.insert(new, it));
+        known.remove(&old).map(|it| known.insert(new, it));
     }
 
     /// Runs `load` with the cached peers, since a start reads the same announcements three times.
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(data.peers_of(&[new.tag()]), many(&new)[..files::MAX_PEERS / 2]);
         assert!(data.known_of(&[new.tag()]).is_empty());
         assert_eq!(data.known_of(&[new.tag(), old.tag()]), gone, "the new secret replaces the old");
-        data.forget_network(old.tag());
+        data.rename_network(old.tag(), new.tag());
         data.save_peers_of(new.tag(), many(&new)).unwrap();
         assert!(data.load_peers().iter().all(|peer| peer.network_tag == new.tag()));
     }

@@ -49,8 +49,6 @@ pub(in crate::core::membership) struct AnnounceSchedule {
     held_until: Duration,
     /// Until when they are signed for queries, but not broadcast.
     deferred_until: Duration,
-    /// Until when the first broadcast waits for the announcements of other nodes.
-    turn_at: Duration,
     /// When an announcement was last sent to at least one neighbour.
     last_sent: Option<Duration>,
     /// When the rate limit is fully replenished, at one announcement per [`CHARGE`].
@@ -113,10 +111,6 @@ impl AnnounceSchedule {
         self.deferred_until = self.deferred_until.min(at);
     }
 
-    pub(in crate::core::membership) fn await_turn(&mut self, at: Duration) {
-        self.turn_at = at;
-    }
-
     /// Schedules an announcement for `at`, or as soon after it as the rate limit allows.
     pub(in crate::core::membership) fn want(&mut self, at: Duration) {
         self.wanted_at = Some(self.wanted_at.map_or(at, |wanted| wanted.min(at)));
@@ -138,8 +132,6 @@ impl AnnounceSchedule {
         let caused = self.wanted_at.map(|at| at.max(self.within_budget()));
         let others = [caused, self.expedited_at, self.refutation_at, self.confirmation_at];
         let first = others.into_iter().flatten().fold(self.regular_at, Duration::min);
-        let awaits_turn = self.last_sent.is_none() && !self.is_refuting();
-        let first = if awaits_turn { first.max(self.turn_at) } else { first };
         first.max(self.held_until).max(self.deferred_until)
     }
 

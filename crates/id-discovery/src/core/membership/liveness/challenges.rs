@@ -15,7 +15,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use id_proto::{IdPrefix, iroh_base::PublicKey};
+use id_proto::{IdPrefix, NetworkTag, iroh_base::PublicKey};
 
 use super::{links::RECOVERY_STEPS, watch_graph::WatchGraph};
 use crate::core::{
@@ -280,17 +280,24 @@ impl Membership {
         let alive = self.presence.reachable(&self.table);
         let alive: Vec<_> =
             alive.filter(|it| !self.suspicions.is_suspect(&it.node_id())).cloned().collect();
-        let links: Vec<_> =
-            alive.iter().map(|it| (prefix(it), it.watchers.unwrap_or_default())).collect();
+        let copies =
+            self.topics.iter().filter(|it| !it.is_removed).flat_map(|it| it.copies.values());
+        let is_alive =
+            |it: &&Arc<Entry>| alive.binary_search_by_key(&it.node_id(), |it| it.node_id()).is_ok();
+        let links = alive.iter().chain(copies.filter(is_alive));
+        let links: Vec<_> = links.map(|it| (prefix(it), it.watchers.unwrap_or_default())).collect();
         let mut graph = WatchGraph::new(me, &links);
-        self.name_watchers(&graph, now);
+        for tag in self.topics.iter().map(|it| it.tag).collect::<Vec<_>>() {
+            self.name_watchers(tag, &graph, now);
+        }
+        let is_abandoned = self.abandoned(now.mono);
 
         // A partial table has gaps in the graph, and the recalls of an observer reach no peer.
         let can_judge = self.config.verify_gap.is_some()
             && self.presence.has_synced()
             && !self.syncs.is_partial()
             && !self.table.is_full()
-            && !self.is_in_handover();
+            && !self.is_resuming();
         for entry in &alive {
             let is_exempt = match entry.release {
                 Release::Announcing => true,
@@ -307,7 +314,9 @@ impl Membership {
         let ring: Vec<_> = challengers.map(|entry| entry.node_id()).collect();
         let mut turns = BTreeMap::new();
         for entry in self.table.iter() {
-            let (peer, is_watched) = (entry.node_id(), graph.is_connected(prefix(entry)));
+            let peer = entry.node_id();
+            let is_watched = graph.is_connected(prefix(entry))
+                && (!is_abandoned(entry.tag()) || self.neighbours.is_heard(&peer));
             if self.suspicions.is_suspect(&peer) || !is_watched && can_judge {
                 turns.insert(peer, self.turn(entry, &ring));
             } else if entry.names(&self.me) && !self.neighbours.contains(&peer) && can_judge {
@@ -354,11 +363,12 @@ impl Membership {
         }
     }
 
-    /// Chooses the watchers for the next announcement. That is due at once if it connects this node
+    /// Chooses the watchers for the next announcement in a topic. That is due at once if it connects this node
     /// to a larger component, and soon if a listed watcher is no longer a neighbour.
-    fn name_watchers(&mut self, graph: &WatchGraph, now: Now) {
-        let named = self.announcer.named().unwrap_or_default();
-        let mut heard: Vec<_> = self.neighbours.heard().collect();
+    fn name_watchers(&mut self, tag: NetworkTag, graph: &WatchGraph, now: Now) {
+        let named = self.announcer.named(tag).unwrap_or_default();
+        let mut heard: Vec<_> = self.heard_in(tag).collect();
+        let is_entering = self.announcer.is_entering(tag);
         if let Some(forwarder) = self.announcer.forwarder()
             && heard.iter().filter(|it| **it != forwarder && self.table.contains(it)).count() > 1
         {
@@ -367,12 +377,14 @@ impl Membership {
         }
         heard.sort_by_cached_key(|peer| {
             let adds_link = self.table.get(peer).map(|entry| !entry.names(&self.me));
-            (adds_link, jitter::bits(peer) ^ jitter::bits(&self.me))
+            // The graph stays connected if all nodes keep their watchers in a new topic.
+            let is_kept = is_entering && self.announcer.has_named(peer);
+            (is_kept, adds_link, jitter::bits(peer) ^ jitter::bits(&self.me))
         });
         let heard: Vec<_> = heard.iter().map(IdPrefix::from).collect();
         let best = graph.choose(&heard);
-        self.announcer.set_watchers(best);
-        if self.is_in_handover() {
+        self.announcer.set_watchers(tag, best);
+        if self.is_resuming() || is_entering || heard.is_empty() || !self.is_accepted(tag) {
             return;
         }
         if graph.reach(best) >= 2 * graph.reach(named) {
@@ -417,7 +429,7 @@ impl Membership {
                 } else {
                     self.challenges.budget.take(RATE, now.mono);
                     self.repeat_leave(&peer, seq);
-                    self.announcer.recall(peer, seq, now, &mut self.out);
+                    self.announcer.recall(peer, &self.subjects(&peer, seq), now, &mut self.out);
                     (Stage::Dial, 1)
                 }
             }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use id_proto::iroh_base::PublicKey;
+use id_proto::{NetworkTag, iroh_base::PublicKey};
 
 use crate::core::{
     failure_detector::{FailureTimeout, Findings, LinkCounters},
+    interface::TopicOutput,
     membership::{Membership, Now, Output, TableStatus, neighbours::Silence},
 };
 
@@ -49,7 +50,7 @@ impl Membership {
 
     fn begin_recovery(&mut self, now: Duration) {
         self.syncs.reset_timer(now);
-        self.syncs.digests.recovering_until = now + self.detector.timeout().step() * RECOVERY_STEPS;
+        self.syncs.recovering_until = now + self.detector.timeout().step() * RECOVERY_STEPS;
     }
 
     /// Runs the failure detector on the counters of all links.
@@ -60,33 +61,51 @@ impl Membership {
         self.detector.on_poll(self.is_large(), now.mono);
         let findings = self.detector.poll(samples.into_iter(), now.mono);
         self.on_findings(&findings, now);
-        self.report_lag(now.mono);
         findings
     }
 
     /// Returns the digests that are due, given the neighbours that are being `pinged`.
-    pub(crate) fn due_digests(
-        &mut self,
-        pinged: &[PublicKey],
-        now: Duration,
-    ) -> Vec<(PublicKey, TableStatus)> {
+    pub(crate) fn due_digests(&mut self, pinged: &[PublicKey], now: Duration) -> Vec<Output> {
+        let mut outputs = Vec::new();
+        if self.config.verify_gap.is_none() || self.announcer.forwarder().is_some() {
+            return outputs;
+        }
         let step = self.detector.timeout().step().mul_f64(self.detector.health().slowdown());
-        let due = |peer| {
-            Some((peer, self.syncs.digests.take_due(peer, pinged.contains(&peer), step, now)?))
-        };
-        self.neighbours
-            .heard()
-            .filter(|_| self.config.verify_gap.is_some() && self.announcer.forwarder().is_none())
-            .filter_map(due)
-            .collect()
+        let is_recovering = now < self.syncs.recovering_until;
+        for topic in &self.topics {
+            let Some(digests) = self.syncs.digests.get_mut(&topic.tag) else { continue };
+            digests.is_recovering = is_recovering;
+            // Only the peers that lag sync in the topic of a removed secret.
+            let reads = |peer: &PublicKey| {
+                !topic.is_removed || self.table.get(peer).is_none_or(|it| it.tag() == topic.tag)
+            };
+            for peer in
+                self.neighbours.heard().filter(|it| topic.neighbours.contains(it) && reads(it))
+            {
+                let due = digests.take_due(peer, pinged.contains(&peer), step, now);
+                let due = due.map(|it| Output::In(topic.tag, TopicOutput::SendDigest(peer, it)));
+                outputs.extend(due);
+            }
+        }
+        outputs
     }
 
-    pub(crate) fn on_digest(&mut self, peer: PublicKey, digest: TableStatus, now: Duration) {
-        if self.neighbours.contains(&peer) && self.config.verify_gap.is_some() {
-            self.syncs.digests.on_digest(peer, digest, now);
+    pub(crate) fn on_digest(
+        &mut self,
+        tag: NetworkTag,
+        peer: PublicKey,
+        digest: TableStatus,
+        now: Duration,
+    ) {
+        if self.is_linked_in(tag, &peer) && self.config.verify_gap.is_some() {
+            self.syncs.digests.entry(tag).or_default().on_digest(peer, digest, now);
+            // The peers that lag are challenged only by a node that has caught up.
+            if self.topics[0].n_peers < self.table.len() && !self.is_filling() {
+                self.challenges.on_change();
+            }
             self.on_neighbour_table(digest.n_entries(), now);
             // A survivor of a mass failure may have needed many dials to find this neighbour.
-            if self.is_large() && self.syncs.digests.is_recovering(&peer) == Some(false) {
+            if self.is_large() && self.syncs.is_recovering(&peer) == Some(false) {
                 self.detector.on_unaffected_neighbour(now);
             }
         }
@@ -131,10 +150,13 @@ impl Membership {
 
     /// Handles a connection that ended without a `Disconnect`: the neighbour has exited or lost its
     /// path. After a local fault, it may instead have given up on this node.
-    pub(crate) fn on_link_lost(&mut self, peer: PublicKey, now: Now) {
-        let timeout = self.timeout_of(&peer);
-        if self.neighbours.on_silent(peer, timeout, now.mono) == Silence::Suspect
-            && !self.is_retiring()
+    pub(crate) fn on_link_lost(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {
+        let has_other_link =
+            self.topics.iter().any(|it| it.tag != tag && it.neighbours.contains(&peer));
+        let may_have_moved = !self.is_accepted(tag) && !self.is_judged_in(tag, &peer);
+        if !has_other_link
+            && !may_have_moved
+            && self.neighbours.on_silent(peer, self.timeout_of(&peer), now.mono) == Silence::Suspect
         {
             self.suspect(peer, now);
         }

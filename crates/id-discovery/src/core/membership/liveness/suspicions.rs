@@ -88,6 +88,13 @@ impl Suspicions {
         self.suspects.keys()
     }
 
+    /// Returns each accuser with each of its suspects.
+    pub(in crate::core::membership) fn accusations(
+        &self,
+    ) -> impl Iterator<Item = (PublicKey, PublicKey)> {
+        self.suspects.iter().flat_map(|(peer, it)| it.by.keys().map(|by| (*by, *peer)))
+    }
+
     /// Returns since when a suspect is in doubt.
     pub(in crate::core::membership) fn doubted_at(&self, peer: &PublicKey) -> Option<Moment> {
         self.suspects.get(peer).map(|it| Moment::at(it.doubted_at))

@@ -11,7 +11,6 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
-use crate::core::membership::Release;
 use crate::core::{failure_detector::FailureTimeout, membership::announce::jitter, scale::LARGE};
 
 /// Maximum number of this node's former digests that still count as a match. Origin: more changes
@@ -78,7 +77,8 @@ impl TableStatus {
 #[derive(Debug, Default)]
 pub(in crate::core::membership) struct Digests {
     own: TableDigest,
-    pub(in crate::core::membership) recovering_until: Duration,
+    /// Whether this node reports that it is recovering.
+    pub(in crate::core::membership) is_recovering: bool,
     /// Former values of `own`, and when each was replaced.
     recent: VecDeque<(TableDigest, Duration)>,
     links: BTreeMap<PublicKey, Link>,
@@ -100,6 +100,8 @@ struct Link {
     is_stranger: bool,
     /// Whether the sync is due early, because the neighbour had more entries.
     is_early: bool,
+    /// Whether the neighbour has entered the topic of a new secret, and has not matched since.
+    is_catching_up: bool,
 }
 
 impl Digests {
@@ -122,7 +124,7 @@ impl Digests {
         step: Duration,
         now: Duration,
     ) -> Option<TableStatus> {
-        let own = TableStatus { digest: self.own, is_recovering: now < self.recovering_until };
+        let own = TableStatus { digest: self.own, is_recovering: self.is_recovering };
         let link = self.links.entry(peer).or_default();
         let is_due = |(sent, at)| sent != own && (is_pinged || now >= at + step * PIGGYBACK_STEPS);
         link.sent.is_none_or(is_due).then(|| link.sent.insert((own, now)).0)
@@ -177,6 +179,9 @@ impl Digests {
         let n = self.own.n_entries;
         self.links.iter().filter_map(move |(peer, link)| {
             let (due, n_theirs) = (link.sync_at?, link.theirs.map_or(0, |it| it.n_entries));
+            if link.is_catching_up && !link.has_matched && n_theirs < n && link.theirs.is_some() {
+                return None;
+            }
             if n as usize <= LARGE + 1 || n_theirs > n + n / URGENT_SURPLUS_PER + LARGE as u32 {
                 return Some((due, *peer));
             }
@@ -187,9 +192,16 @@ impl Digests {
         })
     }
 
-    /// Returns the latest release that the link proves. An observer has no announcement that would.
-    pub(in crate::core::membership) fn release(&self, peer: &PublicKey) -> Release {
-        if self.is_recovering(peer).is_some() { Release::Watching } else { Release::Announcing }
+    /// Records that a neighbour has just entered the topic. It has less to offer than to fetch, and
+    /// may be slow, so it is not synced from until it has caught up.
+    pub(in crate::core::membership) fn await_catch_up(&mut self, peer: PublicKey) {
+        self.links.entry(peer).or_default().is_catching_up = true;
+    }
+
+    /// Returns whether all neighbours that have sent a digest hold more announcements than this node.
+    pub(in crate::core::membership) fn is_behind(&self) -> bool {
+        let fewest = self.links.values().filter_map(|link| Some(link.theirs?.n_entries)).min();
+        fewest.is_some_and(|n| n > self.own.n_entries)
     }
 
     /// Returns whether a sync from this neighbour waits for its first digest.

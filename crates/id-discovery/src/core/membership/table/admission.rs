@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    GossipMessage, IdRange, SealedEntry, Signed, SignedLeave, Statement, Unverified,
+    GossipMessage, IdRange, NetworkTag, SealedEntry, Signed, SignedLeave, Statement, Unverified,
     UnverifiedAnnouncement, UnverifiedLeave, iroh_base::PublicKey, limits,
 };
 
@@ -29,11 +29,12 @@ use crate::core::membership::{
 impl Membership {
     pub(in crate::core::membership) fn on_gossip(
         &mut self,
+        tag: NetworkTag,
         message: &[u8],
         from: PublicKey,
         now: Now,
     ) {
-        if !self.access.admits(&from) {
+        if !self.admits_in(tag, &from) {
             return self.out.stats.count_refusal(Refusal::Denied);
         }
         let admitted = match decode(message) {
@@ -41,12 +42,12 @@ impl Membership {
                 // The message may have waited in a buffer while this node was paused.
                 let sent_at =
                     if self.stall.contains(&now.mono) { self.stall.start } else { now.mono };
-                self.admit_announcement(it, Provenance::Gossip(from), now.mono - sent_at, now);
+                self.admit_announcement(tag, it, Provenance::Gossip(from), now.mono - sent_at, now);
                 return;
             }
-            Ok(GossipMessage::Leave(it)) => return self.on_leave(it, from, now),
-            Ok(GossipMessage::Suspect(it)) => self.admit_suspicion(it, from, now),
-            Ok(GossipMessage::Retract(it)) => self.admit_retraction(it, from, now),
+            Ok(GossipMessage::Leave(it)) => return self.on_leave(tag, it, from, now),
+            Ok(GossipMessage::Suspect(it)) => self.admit_suspicion(tag, it, from, now),
+            Ok(GossipMessage::Retract(it)) => self.admit_retraction(tag, it, from, now),
             Ok(_) => Err(Refusal::UnknownVersion),
             Err(error) => Err(Refusal::from(&error)),
         };
@@ -58,15 +59,17 @@ impl Membership {
     /// Handles one entry of a sync response from `by`.
     pub(in crate::core::membership) fn on_sync_entry(
         &mut self,
+        tag: NetworkTag,
         item: &[u8],
         by: PublicKey,
         now: Now,
     ) {
-        if !self.access.admits(&by) {
+        if !self.admits_in(tag, &by) {
             return self.out.stats.count_refusal(Refusal::Denied);
         }
         let sealed = SealedEntry::decode(item);
-        if let Some(held) = sealed.as_ref().ok().and_then(|sealed| self.stored_author(sealed)) {
+        if let Some(held) = sealed.as_ref().ok().and_then(|sealed| self.stored_author(tag, sealed))
+        {
             self.on_vouched(&held, &by);
             self.count_listed(&by, &held, Verdict::Refused(Refusal::NotNewer));
             return self.out.stats.count_refusal(Refusal::NotNewer);
@@ -80,7 +83,8 @@ impl Membership {
         // Ages are those at the start of the response, which may be read slowly.
         let began = self.syncs.in_flight(&by).map(|it| *it.first_entry_at.get_or_insert(now.mono));
         let age = entry.age.saturating_add(now.mono - began.unwrap_or(now.mono));
-        let verdict = self.admit_announcement(entry.announcement, Provenance::Synced(by), age, now);
+        let verdict =
+            self.admit_announcement(tag, entry.announcement, Provenance::Synced(by), age, now);
         self.count_listed(&by, &author, verdict);
         self.out.changed |= self.presence.on_listed(&author);
         match verdict {
@@ -96,7 +100,7 @@ impl Membership {
                 self.budgets.charge(by, Budget::Recall, now.mono);
                 self.challenges.dispute(author, seq, Stage::Recall, now.mono)
             }
-            Verdict::New => self.on_fetched(author, by, now),
+            Verdict::New => self.on_fetched(tag, author, by, now),
             _ => {}
         }
     }
@@ -113,7 +117,7 @@ impl Membership {
     /// Returns whether the table of `by` may list long-dead peers. A response can precede the digest
     /// that says so, or outlast the link. Earlier releases and observers exchange no digests.
     fn may_be_outdated(&self, by: &PublicKey) -> bool {
-        self.syncs.digests.is_recovering(by).unwrap_or_else(|| {
+        self.syncs.is_recovering(by).unwrap_or_else(|| {
             let entry = self.entry(by).or_else(|| self.presence.last_entry(by));
             self.config.verify_gap.is_some() && entry.is_some_and(|it| it.watchers.is_some())
         })
@@ -134,25 +138,26 @@ impl Membership {
 
     /// Handles a new peer from the table of `by`. The first ones from another partition are
     /// rebroadcast, since earlier releases would fetch them only minutes later.
-    fn on_fetched(&mut self, author: PublicKey, by: PublicKey, now: Now) {
+    fn on_fetched(&mut self, tag: NetworkTag, author: PublicKey, by: PublicKey, now: Now) {
         self.audits.on_added(by, author, now.mono);
         let is_own_join = !self.presence.has_synced()
             || self.neighbours.in_join_window(now.mono) && self.table.len() >= BATCH;
         let is_merge =
             self.syncs.in_flight(&by).is_some_and(|it| it.is_merge && it.n_added <= BATCH);
         if let Some(entry) =
-            self.table.get(&author).filter(|_| is_merge && !is_own_join && !self.is_in_handover())
+            self.table.get(&author).filter(|_| is_merge && !is_own_join && !self.is_resuming())
         {
-            self.out.push(Effect::Broadcast(GossipMessage::announce(&entry.announcement)));
+            self.out.broadcast(tag, GossipMessage::announce(&entry.announcement), false);
         }
     }
 
     /// Handles ranges in which the responder `by` holds the same announcements as this node.
-    pub(crate) fn on_matching(&mut self, by: PublicKey, ranges: &[IdRange]) {
-        if !self.access.admits(&by) {
+    pub(crate) fn on_matching(&mut self, tag: NetworkTag, by: PublicKey, ranges: &[IdRange]) {
+        if !self.admits_in(tag, &by) {
             return;
         }
         let listed = ranges.iter().flat_map(|range| self.table.ids_in(*range));
+        let listed = listed.filter(|peer| self.entry_in(tag, peer).is_some());
         for peer in listed.copied().collect::<Vec<_>>() {
             self.on_vouched(&peer, &by);
             if let Some(sync) = self.syncs.in_flight(&by) {
@@ -165,8 +170,9 @@ impl Membership {
 
     /// Returns the author if the table holds exactly these bytes. This is the common case in a
     /// sync, and needs no decoding.
-    fn stored_author(&self, sealed: &SealedEntry<'_>) -> Option<PublicKey> {
+    fn stored_author(&self, tag: NetworkTag, sealed: &SealedEntry<'_>) -> Option<PublicKey> {
         let held = self.table.get_by_bytes(&sealed.claimed_author()?)?;
+        let held = if held.tag() == tag { held } else { self.entry_in(tag, &held.node_id())? };
         (held.announcement.bytes() == sealed.signed).then(|| held.node_id())
     }
 
@@ -174,6 +180,7 @@ impl Membership {
     /// from its timestamp, so importing does not make it fresher.
     pub(in crate::core::membership) fn on_import(
         &mut self,
+        tag: NetworkTag,
         signed: &[u8],
         by: PublicKey,
         now: Now,
@@ -183,7 +190,7 @@ impl Membership {
                 Ok(announcement) => {
                     let signed_at = Duration::from_secs(announcement.claimed().timestamp_secs);
                     let age = now.unix.saturating_sub(signed_at);
-                    self.admit_announcement(announcement, Provenance::Imported(by), age, now)
+                    self.admit_announcement(tag, announcement, Provenance::Imported(by), age, now)
                 }
                 Err(error) => self.dismiss(Refusal::from(&error)),
             }
@@ -202,6 +209,7 @@ impl Membership {
     /// Accepts or refuses an announcement. All announcements go through here.
     pub(in crate::core::membership) fn admit_announcement(
         &mut self,
+        tag: NetworkTag,
         announcement: UnverifiedAnnouncement,
         via: Provenance,
         age: Duration,
@@ -209,10 +217,10 @@ impl Membership {
     ) -> Verdict {
         let (author, seq) = (announcement.claimed().node_id, announcement.claimed().seq);
         if author == self.me {
-            let refusal = self.on_own_announcement(announcement, via, age, now);
+            let refusal = self.on_own_announcement(tag, announcement, via, age, now);
             return self.dismiss(refusal);
         }
-        match self.check_announcement(announcement, via, age, now) {
+        match self.check_announcement(tag, announcement, via, age, now) {
             Ok(entry) => self.merge(entry, via, now.mono.saturating_sub(age), now),
             Err(refusal) => {
                 self.refuse(author, seq, via, refusal, now);
@@ -231,6 +239,13 @@ impl Membership {
     ) -> Verdict {
         let (author, seq) = (entry.node_id(), entry.announcement.seq);
         let old = self.table.get(&author).cloned();
+        let is_copy = old.as_ref().is_some_and(|old| !self.replaces(&entry, old));
+        let is_first_in_topic = self.entry_in(entry.tag(), &author).is_none();
+        // The same announcement under another secret, or an older one, is no sign of life.
+        let is_news = old
+            .as_ref()
+            .map(|it| it.announcement.seq)
+            .is_none_or(|held| seq > held || seq < held && !is_first_in_topic);
         // Neither proves that the peer is alive now. An accuser can claim to know any number, so
         // its suspicion must give way even so.
         let is_doubtful = self.suspicions.covers(&author, seq)
@@ -239,31 +254,40 @@ impl Membership {
                 && self.tombstones.fell_silent(&author)
                 && entry.watchers.is_none();
         self.transition(&author, |this| {
-            this.table.insert(entry.clone());
-            this.on_refutation(author, heard_at, now);
-            this.presence.on_accepted(&entry, old.as_deref(), now.mono);
+            if is_copy {
+                this.store_copy(entry.clone())
+            } else {
+                this.store_entry(entry.clone())
+            }
+            if is_news {
+                this.on_refutation(author, heard_at, now);
+                this.presence.on_accepted(&entry, old.as_deref(), now.mono);
+            }
         });
-        if is_doubtful {
+        if is_doubtful && is_news {
             self.await_response(author, seq, Stage::Recall, now);
         }
         if !entry.is_overdue(now.mono) {
             self.healer.found(&author);
         }
         match &old {
-            Some(old) if self.neighbours.on_announced(old, &entry, now.mono) => {
+            Some(old) if !is_copy && self.neighbours.on_announced(old, &entry, now.mono) => {
                 self.out.outputs.push(Output::Disconnect(author))
             }
+            Some(_) if is_first_in_topic => self.on_topic_progress(entry.tag(), now.mono),
             Some(_) => {}
             None => {
                 self.syncs.announced(&author);
-                self.on_takeover_progress(now.mono);
+                self.on_restart_progress(now.mono);
             }
         }
-        if old.is_none() && matches!(via, Provenance::Gossip(_)) {
+        if is_first_in_topic && matches!(via, Provenance::Gossip(_)) {
             self.on_new_peer(now.mono);
         }
         self.out.stats.believed += 1;
-        self.out.push(Effect::Learned { entry, is_new: old.is_none() });
+        if !is_copy {
+            self.out.push(Effect::Learned { entry, is_new: old.is_none() });
+        }
         if old.is_none() { Verdict::New } else { Verdict::Newer }
     }
 
@@ -292,21 +316,22 @@ impl Membership {
     /// other peers.
     fn check_announcement(
         &mut self,
+        tag: NetworkTag,
         announcement: UnverifiedAnnouncement,
         via: Provenance,
         age: Duration,
         now: Now,
     ) -> Result<Arc<Entry>, Refusal> {
         let claimed = announcement.claimed();
-        self.precheck(claimed, age, now)?;
+        self.precheck(tag, claimed, age, now)?;
         if !self.names.permits(&claimed.node_id, claimed.name.as_deref()) {
             return Err(Refusal::Denied);
         }
         let author = claimed.node_id;
         let rate = author_rate(self.is_private(), claimed.interval_secs);
         let old = self.table.get(&author).cloned();
-        let mut budget =
-            old.as_ref().map_or_else(|| self.tombstones.author(&author), |it| it.author);
+        let held = self.entry_in(tag, &author);
+        let mut budget = held.map_or_else(|| self.tombstones.author(&author), |it| it.author);
         // Responses and refutations are exempt from the author's rate limit.
         let state = self.record(&author).map(|record| record.state);
         let is_wanted = via.is_solicited()
@@ -345,7 +370,8 @@ impl Membership {
             Some(old) => new.after(old),
             None => Entry { verify_at: Moment::at(now.mono + VERIFY_AFTER), ..new },
         };
-        let new = self.resolve_tags(new, old.as_deref(), via, now);
+        let is_copy = old.as_ref().is_some_and(|old| !self.replaces(&new, old));
+        let new = if is_copy { new } else { self.resolve_tags(new, old.as_deref(), via, now) };
         Ok(Arc::new(Entry { author: budget, ..new }))
     }
 
@@ -410,31 +436,39 @@ impl Membership {
     }
 
     /// Runs the checks that need no signature, on a statement that was received `age` ago.
-    fn precheck<T: Statement>(&self, claimed: &T, age: Duration, now: Now) -> Result<(), Refusal> {
+    fn precheck<T: Statement>(
+        &self,
+        tag: NetworkTag,
+        claimed: &T,
+        age: Duration,
+        now: Now,
+    ) -> Result<(), Refusal> {
         let author = claimed.author();
-        self.check_origin(claimed, now)?;
+        self.check_origin(tag, claimed, now)?;
         // The responder itself would have to probe this peer, so it is probably dead. Accepting it
         // would pass it from table to table for as long as nodes join.
         if age > claimed.lifetime() {
             return Err(Refusal::Expired);
         }
-        self.check_precedence(&author, claimed.seq())
+        self.check_precedence(tag, &author, claimed.seq())
     }
 
-    /// Checks the network, the author and the timestamp of a statement.
+    /// Checks the network, the author and the timestamp of a statement that has arrived under the secret
+    /// with this tag. Tags are public, so one from another topic would bypass that topic's secret.
     pub(in crate::core::membership) fn check_origin<T: Statement>(
         &self,
+        tag: NetworkTag,
         claimed: &T,
         now: Now,
     ) -> Result<(), Refusal> {
         let author = claimed.author();
-        if claimed.network_tag() != self.config.network_tag {
+        if claimed.network_tag() != tag || self.topic(tag).is_none() {
             return Err(Refusal::OtherNetwork);
         }
         if author == self.me {
             return Err(Refusal::OwnId);
         }
-        if !self.access.admits(&author) {
+        if !self.admits_in(tag, &author) {
             return Err(Refusal::Denied);
         }
         let latest = now.unix.as_secs().saturating_add(limits::MAX_CLOCK_SKEW.as_secs());
@@ -444,15 +478,15 @@ impl Membership {
         if valid_for(claimed, now).is_zero() { Err(Refusal::Expired) } else { Ok(()) }
     }
 
-    fn on_leave(&mut self, leave: UnverifiedLeave, from: PublicKey, now: Now) {
+    fn on_leave(&mut self, tag: NetworkTag, leave: UnverifiedLeave, from: PublicKey, now: Now) {
         let (author, seq) = (leave.claimed().node_id, leave.claimed().seq);
         if author == self.me {
-            return self.on_own_leave(leave, from, now);
+            return self.on_own_leave(tag, leave, from, now);
         }
-        let admitted = match self.precheck(leave.claimed(), Duration::ZERO, now) {
+        let admitted = match self.precheck(tag, leave.claimed(), Duration::ZERO, now) {
             // Another node has repeated it.
             Err(Refusal::Expired) if self.misses_leave(&author, seq) => {
-                self.check_precedence(&author, seq)
+                self.check_precedence(tag, &author, seq)
             }
             Err(Refusal::Expired) if self.leave_after(&author, 0).is_some() => {
                 Err(Refusal::Departed)
@@ -460,12 +494,13 @@ impl Membership {
             checked => checked,
         };
         match admitted.and_then(|()| self.check_signature(leave, Provenance::Gossip(from), now)) {
-            Ok(leave) => self.on_left(leave, now),
+            Ok(leave) if self.is_final_leave(&leave, now) => self.on_left(leave, now),
+            Ok(_) => {}
             Err(refusal) => self.refuse(author, seq, Provenance::Gossip(from), refusal, now),
         }
     }
 
-    fn on_left(&mut self, leave: SignedLeave, now: Now) {
+    pub(in crate::core::membership) fn on_left(&mut self, leave: SignedLeave, now: Now) {
         let (peer, seq) = (leave.node_id, leave.seq);
         if self.table.contains(&peer) {
             self.remove(peer, Removal::Left { seq }, now);
@@ -479,13 +514,14 @@ impl Membership {
     /// Handles an announcement in this node's name, and returns the reason for refusing it.
     fn on_own_announcement(
         &mut self,
+        tag: NetworkTag,
         announcement: UnverifiedAnnouncement,
         via: Provenance,
         age: Duration,
         now: Now,
     ) -> Refusal {
         let claimed = announcement.claimed();
-        let refusal = self.check_origin(claimed, now).err().unwrap_or(Refusal::OwnId);
+        let refusal = self.check_origin(tag, claimed, now).err().unwrap_or(Refusal::OwnId);
         let may_be_ours = self.announcer.has_used(claimed.seq) || age > claimed.lifetime();
         if refusal == Refusal::OwnId && !may_be_ours {
             match self.check_signature(announcement, via, now) {
@@ -504,8 +540,9 @@ impl Membership {
     }
 
     /// Handles a leave in this node's name, which makes peers remove this node too.
-    fn on_own_leave(&mut self, leave: UnverifiedLeave, from: PublicKey, now: Now) {
-        let mut refusal = self.check_origin(leave.claimed(), now).err().unwrap_or(Refusal::OwnId);
+    fn on_own_leave(&mut self, tag: NetworkTag, leave: UnverifiedLeave, from: PublicKey, now: Now) {
+        let mut refusal =
+            self.check_origin(tag, leave.claimed(), now).err().unwrap_or(Refusal::OwnId);
         if refusal == Refusal::OwnId && !self.announcer.has_used(leave.claimed().seq) {
             match self.check_signature(leave, Provenance::Gossip(from), now) {
                 Ok(leave) => self.announcer.on_duplicate_leave(leave.seq, now),

@@ -141,6 +141,11 @@ impl Entry {
         self.announcement.node_id
     }
 
+    /// Returns the tag of the secret under which the announcement was made.
+    pub(crate) fn tag(&self) -> id_proto::NetworkTag {
+        self.announcement.network_tag
+    }
+
     /// Returns whether applications see no difference between two entries of one peer.
     pub(crate) fn looks_like(&self, other: &Self) -> bool {
         let (a, b) = (&self.announcement, &other.announcement);
@@ -185,7 +190,7 @@ impl Entry {
         self.relayed.age(now) <= self.overdue_after()
     }
 
-    fn overdue_after(&self) -> Duration {
+    pub(super) fn overdue_after(&self) -> Duration {
         Duration::from_secs(self.announcement.interval_secs.into()) * 3 / 2
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use id_proto::{PeerState, iroh_base::PublicKey};
+use id_proto::{NetworkTag, PeerState, iroh_base::PublicKey};
 
 use crate::core::{
     Peer, PeerEvent,
@@ -26,6 +26,13 @@ pub(in crate::core::membership) struct Record {
     pub(in crate::core::membership) state: State,
 }
 
+/// Whether a peer is added to the sizes and digests of its topics, or subtracted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::core::membership) enum Count {
+    In,
+    Out,
+}
+
 impl Membership {
     /// Returns this node's record of a peer. Present and removed peers are stored apart, because
     /// each kind has its own bound and order of eviction.
@@ -45,16 +52,36 @@ impl Membership {
         self.record(peer).filter(|it| it.state == State::Alive).map(|it| it.seq)
     }
 
-    /// Checks that the peer's own statement with `seq` takes precedence over its record.
+    /// Checks that the peer's own statement with `seq` takes precedence over its record. Earlier
+    /// releases number the statements of each topic separately.
     pub(in crate::core::membership) fn check_precedence(
         &self,
+        tag: NetworkTag,
         peer: &PublicKey,
         seq: u64,
     ) -> Result<(), Refusal> {
-        match self.record(peer).filter(|held| *held >= Record { seq, state: State::Alive }) {
-            None => Ok(()),
-            Some(held) if held.state >= State::Dead => Err(Refusal::Departed),
-            Some(_) => Err(Refusal::NotNewer),
+        match self.table.contains(peer) {
+            true if self.entry_in(tag, peer).is_some_and(|it| it.announcement.seq >= seq) => {
+                Err(Refusal::NotNewer)
+            }
+            false if self.tombstones.get(peer).is_some_and(|it| it.seq >= seq) => {
+                Err(Refusal::Departed)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Updates the size and the digest of each topic in which the peer has announced itself.
+    pub(in crate::core::membership) fn count_in_topics(&mut self, peer: &PublicKey, count: Count) {
+        let Some(entry) = self.table.get(peer) else { return };
+        for topic in &mut self.topics {
+            let held = if entry.tag() == topic.tag { Some(entry) } else { topic.copies.get(peer) };
+            let Some(held) = held else { continue };
+            let seq = Some(held.announcement.seq).filter(|_| !self.suspicions.is_suspect(peer));
+            (topic.n_peers, topic.digest) = match count {
+                Count::In => (topic.n_peers + 1, topic.digest.replace(peer, None, seq)),
+                Count::Out => (topic.n_peers - 1, topic.digest.replace(peer, seq, None)),
+            };
         }
     }
 
@@ -67,15 +94,15 @@ impl Membership {
     ) {
         let before = self.shown(peer);
         let was_lost = before.is_none() && self.was_lost(peer);
-        let old = self.alive_seq(peer);
+        self.count_in_topics(peer, Count::Out);
         change(self);
-        self.digest = self.digest.replace(peer, old, self.alive_seq(peer));
+        self.count_in_topics(peer, Count::In);
         if let Some(after) = self.shown(peer) {
             self.out.emit(PeerEvent::between(before.as_ref(), after, was_lost));
         }
         self.out.changed = true;
         // A scan reads the whole table, and in a surge a newcomer may arrive before its watchers.
-        let can_wait = before.is_none()
+        let can_wait = (before.is_none() || self.is_filling() && self.suspicions.n_suspects() == 0)
             && self.last_event < self.syncs.surge.until()
             && self.announcer.forwarder().is_none()
             && self.challenges.is_empty();

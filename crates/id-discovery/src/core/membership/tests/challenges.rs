@@ -6,7 +6,7 @@ use super::{
     fixture::{Peer, World, effects_of, probed, secs},
     recalls::recalled,
 };
-use crate::core::membership::{Event, TableDigest, sync::digests::Digests};
+use crate::core::membership::{Event, sync::digests::Digests, sync::digests::TableDigest};
 
 fn judge() -> World {
     World::settled_with(|config| config.verify_gap = Some(secs(3600)))

@@ -1,6 +1,6 @@
 //! Machines that return under their name with a new identity.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use id_proto::{PeerState, SignedAnnouncement};
 
@@ -9,7 +9,7 @@ use super::{
     events::told,
     fixture::{Peer, World, secs},
 };
-use crate::core::membership::{Event, Stats, SyncEnd};
+use crate::core::membership::{Event, SyncEnd};
 
 /// Seeds of two identities with one name.
 const OLD: u16 = 10;
@@ -124,18 +124,4 @@ fn restart_distinguishes_successor_from_known_namesake() {
         assert_eq!(state(&mut world, OLD), Some(expected));
         assert_eq!(world.node.view().awaited().count(), 0);
     }
-}
-
-#[test]
-fn old_network_overrules_succession_in_the_new_one() {
-    let (mut world, _) = network(1);
-    world.node.begin_with_known(Vec::new(), true, world.now);
-    let lost = vec![(as_pod(&mut Peer::new(OLD), &world), PeerState::Lost, secs(60))];
-    world.node.inherit(lost.clone(), &Stats::default(), world.now);
-    let old_network = Arc::new(world.node.view());
-    announce(&mut world, &mut Peer::new(NEW));
-    let merged = Arc::new(world.node.view()).united(&[old_network], &[]);
-    assert_eq!(merged.gone()[0].state, PeerState::Lost);
-    world.node.inherit(lost, &Stats::default(), world.now);
-    assert_eq!(state(&mut world, OLD), Some(PeerState::Lost));
 }

@@ -1,6 +1,6 @@
 //! Tags that an announcement signs by digest: their requests, events and memory.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use id_proto::{
     SignedAnnouncement, TagSet, Tags,
@@ -286,22 +286,4 @@ fn replaced_own_set_is_still_served() {
     let view = world.node.view();
     let is_served = |version| view.tag_set(&view.own.node_id, set(version).digest()).is_some();
     assert_eq!([1, 2, 3].map(is_served), [true, true, false]);
-}
-
-#[test]
-fn new_network_shows_and_inherits_the_sets_of_the_old_one() {
-    let ([mut old, mut new], mut peer) = ([settled(), settled()], Peer::new(1));
-    new.node.begin_with_known(Vec::new(), true, new.now);
-    old.meet_tagged(&mut peer, 1);
-    new.hear_tags(&mut peer, 1);
-    let old = Arc::new(old.node.view());
-    let united = Arc::new(new.node.view()).united(std::slice::from_ref(&old), &[]);
-    assert_eq!(united.tag_set(&peer.id(), set(1).digest()), Some(&set(1)));
-    let known = (
-        old.entry(&peer.id()).unwrap().announcement.clone(),
-        id_proto::PeerState::Here,
-        Duration::ZERO,
-    );
-    new.node.inherit(vec![known], &old.stats, new.now);
-    assert_eq!((told(&mut new), new.shown(&peer)), (vec![("up", 1)], (1, true)));
 }

@@ -13,7 +13,11 @@ mod newcomers;
 mod reunion;
 mod snapshot;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use id_proto::{PeerState, SignedLeave, iroh_base::PublicKey};
 
@@ -36,7 +40,7 @@ const RESPONSE_VALID_FOR: Duration = Duration::from_secs(60);
 /// Maximum number of remembered peers. Origin: a guess; 1 MiB.
 const MAX_GONE: usize = 1024;
 /// How long gone peers are remembered by default. Origin: a long weekend.
-pub(crate) const REMEMBER_GONE: Duration = Duration::from_secs(72 * 3600);
+pub(in crate::core::membership) const REMEMBER_GONE: Duration = Duration::from_secs(72 * 3600);
 /// How long a refusal at the neighbour limit is shown. Origin: a refused node retries at least
 /// every 30 s.
 const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
@@ -89,7 +93,7 @@ pub(in crate::core::membership) struct Presence {
     /// Tells the permanent members of the roster.
     pub(in crate::core::membership) members: ReservedNames,
     /// Whether unverified peers are remembered. False where strangers could invent them.
-    trusts_claims: bool,
+    pub(in crate::core::membership) trusts_claims: bool,
     /// Whether a neighbour's table was read since the last isolation.
     has_synced: bool,
     /// Whether any was read since the start.
@@ -126,7 +130,7 @@ impl Presence {
         self.is_out_of_reach(peer) || self.gone.contains_key(peer)
     }
 
-    /// Returns whether the peer was reported lost after `heard`, perhaps under an earlier secret.
+    /// Returns whether the peer was reported lost after `heard`.
     pub(in crate::core::membership) fn was_lost_after(
         &self,
         peer: &PublicKey,
@@ -217,7 +221,7 @@ impl Presence {
             return false;
         }
         let gone = self.gone.iter().filter(|(_, it)| it.state == PeerState::OutOfReach);
-        // The network of a new secret loads the saved peers too, although the node has not restarted.
+        // The peers of the last run are awaited only soon after the start.
         let earlier = self.earlier.iter().filter(|_| now < reunion::DISPUTED_REUNION_TIME);
         let unheard = gone.chain(earlier).map(|(peer, _)| peer).chain(self.out_of_reach.keys());
         self.reunion.renew(unheard.copied(), now);
@@ -399,6 +403,7 @@ impl Presence {
         &mut self,
         old: &AccessList,
         new: &AccessList,
+        former: &BTreeSet<PublicKey>,
         now: Duration,
     ) {
         self.reunion.retain(|peer| new.admits(peer));
@@ -406,7 +411,9 @@ impl Presence {
         let is_affected = |it: &&GonePeer| {
             let peer = it.entry.node_id();
             match it.state {
-                PeerState::Revoked => new.admits(&peer) && !old.admits(&peer),
+                PeerState::Revoked => {
+                    new.admits(&peer) && !old.admits(&peer) && !former.contains(&peer)
+                }
                 _ => !new.admits(&peer),
             }
         };

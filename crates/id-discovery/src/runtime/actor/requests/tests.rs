@@ -45,7 +45,13 @@ async fn sync_from(
         authors
     };
     let reconciler = Reconciler::new(local.iter().map(|it| (it.node_id, it.seq)), [0; 16]);
-    let synced = sync(Client::new(here.clone()), peer, reconciler, page_sender, Access::default());
+    let synced = sync(
+        Client::new(here.clone()),
+        (id_proto::Network::public().tag(), Access::default()),
+        peer,
+        reconciler,
+        page_sender,
+    );
     tokio::join!(synced, reading)
 }
 

@@ -15,7 +15,7 @@ pub(super) struct Reader {
     expected: Vec<bool>,
     /// Since when the host could have dialled each peer, whether or not its node ran.
     pub(super) routes: Vec<Option<Duration>>,
-    /// The merged view in which no expected peer was missing.
+    /// The whole view in which no expected peer was missing.
     checked: Option<Arc<View>>,
 }
 
@@ -28,16 +28,20 @@ impl Reader {
 impl Checker<'_> {
     pub(super) fn check_answers(&mut self, id: Id) -> Verdict {
         let host = &self.cluster.hosts[id];
-        let merged = host.view().expect("the host runs").clone();
+        let whole = host.view().expect("the host runs").clone();
         if self.readers[id]
             .checked
-            .replace(merged.clone())
-            .is_some_and(|it| Arc::ptr_eq(&it, &merged))
+            .replace(whole.clone())
+            .is_some_and(|it| Arc::ptr_eq(&it, &whole))
         {
             return Ok(());
         }
-        let others = host.tables().filter(|it| !Arc::ptr_eq(it, &merged));
-        for table in [&merged].into_iter().chain(others) {
+        let parts = host
+            .topics()
+            .iter()
+            .filter_map(|tag| Some((whole.under(*tag, |_| false)?, Some(*tag))));
+        let parts = parts.filter(|(it, _)| !Arc::ptr_eq(it, &whole));
+        for (table, secret) in [(whole.clone(), None)].into_iter().chain(parts) {
             let mut missing = Vec::new();
             for (peer, is_expected) in self.readers[id].expected.iter_mut().enumerate() {
                 match table.entry(&self.cluster.key(peer)) {
@@ -50,10 +54,8 @@ impl Checker<'_> {
                 continue;
             }
             // A client with one secret also heeds the number of peers that have only others.
-            let listing = host.listing(table, self.now());
-            let has_staged_secrets = host.secrets.wanted().all().count() > 1;
-            if listing.doubt().is_some() || has_staged_secrets && listing.omitted().next().is_some()
-            {
+            let omits_peers = secret.is_some_and(|tag| whole.omitted_in(tag).next().is_some());
+            if host.listing(self.now()).doubt().is_some() || omits_peers {
                 self.readers[id].checked = None;
                 continue;
             }
@@ -70,7 +72,7 @@ impl Checker<'_> {
     /// A host that doubted its list forever would keep the invariant too.
     pub(super) fn check_none_is_joining(&self) -> Verdict {
         self.cluster.hosts.iter().try_for_each(|host| {
-            let doubt = host.tables().next().and_then(|it| host.listing(it, self.now()).doubt());
+            let doubt = host.view().and_then(|_| host.listing(self.now()).doubt());
             let joining = doubt.filter(|it| it.is_joining());
             require(joining.is_none(), Broken::WrongList, || format!("n{} is {joining:?}", host.id))
         })

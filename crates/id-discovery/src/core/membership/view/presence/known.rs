@@ -1,11 +1,11 @@
-//! The peers that a node passes on to its next run, or to the network of its next secret.
+//! The peers that a node passes on to its next run.
 
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{PeerState, SignedAnnouncement, Source};
 
 use super::GonePeer;
-use crate::core::membership::{Entry, Membership, Moment, Now, RetryPriority, Stats};
+use crate::core::membership::{Entry, Membership, Moment, Now};
 
 /// The saved state of a peer that a stranger could have invented. The next run waits for it, but
 /// never shows it as gone. No other saved peer has this state.
@@ -13,7 +13,7 @@ const UNVERIFIED: PeerState = PeerState::Suspected;
 /// Maximum number of such peers that are saved. Origin: half of the file's capacity.
 const MAX_UNVERIFIED: usize = 1024;
 
-/// A peer of an earlier run or network: its announcement, its state, and the time since it went.
+/// A peer of an earlier run: its announcement, its state, and the time since it went.
 type KnownPeer = (SignedAnnouncement, PeerState, Duration);
 
 impl GonePeer {
@@ -40,32 +40,6 @@ impl Membership {
             }
         }
         self.resume_run(self.presence.earlier.len(), now);
-    }
-
-    /// Takes over the peers and counters of the network whose secret was replaced. Peers that have
-    /// not followed count as gone.
-    ///
-    /// Every identity is new to a new network, so the old one decides which peers were replaced.
-    pub(crate) fn inherit(&mut self, known: Vec<KnownPeer>, counted: &Stats, now: Now) {
-        self.out.stats = std::mem::take(&mut self.out.stats).plus(counted);
-        known.iter().for_each(|(announcement, ..)| self.inherit_tags(announcement, now));
-        for peer in self.admitted(known, now.mono) {
-            let id = peer.entry.node_id();
-            let is_news = self.presence.gone.get(&id).is_none_or(|here| {
-                (here.state == PeerState::Replaced) != (peer.state == PeerState::Replaced)
-                    || peer.state == PeerState::Revoked
-            });
-            if !self.table.contains(&id) && is_news {
-                let state = if peer.state.is_present() { PeerState::Lost } else { peer.state };
-                // A takeover loads no saved peers, through which a partition would heal.
-                if self.is_large() && state.is_missing() {
-                    let since = now.mono.saturating_sub(peer.since.age(now.mono));
-                    self.lose(peer.entry.clone(), RetryPriority::Member, since);
-                }
-                self.presence.remember(GonePeer { state, ..peer }, now.mono);
-                self.out.changed = true;
-            }
-        }
     }
 
     fn admitted(&self, mut known: Vec<KnownPeer>, now: Duration) -> Vec<GonePeer> {

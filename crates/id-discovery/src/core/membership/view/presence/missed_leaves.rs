@@ -100,12 +100,14 @@ impl Membership {
         let is_lost = |peer: &_| gone.get(peer).is_some_and(|it| it.state == PeerState::Lost);
         missed.wanted.retain(|peer| is_lost(peer) && !is_observer);
         missed.n_recalls.retain(|peer, _| is_lost(peer));
-        for peer in missed.wanted.iter().copied().take(ROUND).collect::<Vec<_>>() {
-            missed.on_recalled(peer);
-            self.announcer.recall(peer, gone[&peer].entry.announcement.seq, now, &mut self.out);
-        }
+        let round: Vec<_> = missed.wanted.iter().copied().take(ROUND).collect();
+        round.iter().for_each(|peer| missed.on_recalled(*peer));
         missed.round_at = (!missed.wanted.is_empty()).then_some(now.mono + ROUND_GAP);
         missed.was_large &= missed.round_at.is_some();
+        for peer in round {
+            let subjects = self.subjects(&peer, self.presence.gone[&peer].entry.announcement.seq);
+            self.announcer.recall(peer, &subjects, now, &mut self.out);
+        }
     }
 
     /// Records another node's recall. The response is a broadcast, and serves this node too.
@@ -127,8 +129,8 @@ impl Membership {
 
     /// Broadcasts the peer's leave again, if it has followed the announcement `seq`.
     pub(in crate::core::membership) fn repeat_leave(&mut self, peer: &PublicKey, seq: u64) {
-        if let Some(message) = self.leave_after(peer, seq).map(GossipMessage::leave) {
-            self.out.broadcast(message, true);
+        if let Some(leave) = self.leave_after(peer, seq).cloned() {
+            self.out.broadcast(leave.network_tag, GossipMessage::leave(&leave), true);
         }
     }
 

@@ -28,41 +28,13 @@ pub(crate) struct PresenceSnapshot {
 }
 
 impl PresenceSnapshot {
-    /// Merges the state of several networks. Peers in `entries` are not gone, and stay suspects
-    /// only if `is_suspected`.
-    pub(in crate::core::membership) fn united(
-        all: &[&Self],
-        entries: &[Arc<Entry>],
-        is_suspected: impl Fn(&PublicKey) -> bool,
-    ) -> Self {
-        let suspects = all.iter().flat_map(|it| &it.suspects);
-        let is_absent = |peer| entries.binary_search_by_key(peer, |it| it.node_id()).is_err();
-        let mut gone = GonePeers::new();
-        for (peer, it) in all.iter().flat_map(|it| it.out_of_reach.iter().chain(&*it.gone)) {
-            // A peer counts as replaced only if all networks agree.
-            let is_open = gone.get(peer).is_none_or(|it| it.state == PeerState::Replaced);
-            if is_open && is_absent(peer) {
-                gone.insert(*peer, it.clone());
+    /// Keeps only the absent peers that `is_shown` selects.
+    pub(in crate::core::membership) fn retain(&mut self, is_shown: impl Fn(&Entry) -> bool) {
+        self.out_of_reach.retain(|_, it| is_shown(&it.entry));
+        for peers in [&mut self.gone, &mut self.retired, &mut self.earlier] {
+            if !peers.values().all(|it| is_shown(&it.entry)) {
+                Arc::make_mut(peers).retain(|_, it| is_shown(&it.entry));
             }
-        }
-        let merge = |peers: fn(&Self) -> &GonePeers| {
-            let peers = all.iter().flat_map(|it| peers(it));
-            let peers = peers.filter(|&(peer, _)| is_absent(peer) && !gone.contains_key(peer));
-            Arc::new(peers.map(|(peer, it)| (*peer, it.clone())).collect())
-        };
-        let reunion = all.iter().flat_map(|it| &it.reunion).filter(|&(peer, _)| {
-            is_absent(peer) && gone.get(peer).is_none_or(|it| it.state.is_missing())
-        });
-        Self {
-            reunion: reunion.copied().collect(),
-            suspects: suspects.filter(|it| is_suspected(it.0)).map(|(it, at)| (*it, *at)).collect(),
-            out_of_reach: GonePeers::new(),
-            earlier: merge(|it| &it.earlier),
-            retired: merge(|it| &it.retired),
-            gone: Arc::new(gone),
-            has_synced: all.iter().any(|it| it.has_synced),
-            has_ever_synced: all.iter().any(|it| it.has_ever_synced),
-            neighbour_limit: all.iter().find_map(|it| it.neighbour_limit),
         }
     }
 }

@@ -1,0 +1,302 @@
+//! One table through a change of the secret.
+
+use std::{sync::Arc, time::Duration};
+
+use id_proto::{
+    GossipMessage, Network, NetworkTag, PeerState, SignedSuspicion, Suspicion, iroh_base::PublicKey,
+};
+use rand::{SeedableRng, rngs::StdRng};
+
+use super::fixture::{Peer, World, millis, secs};
+use crate::core::{
+    PeerEvent,
+    interface::{Output, TopicOutput},
+    keyring::Restrictions,
+    membership::{Effect, Event, MembershipConfig, Refusal, SyncEnd, View},
+    rotation::{Follow, Switch},
+};
+
+fn network(secret: &str) -> Network {
+    Network::derive("office", secret).unwrap()
+}
+
+fn tag(secret: &str) -> NetworkTag {
+    network(secret).tag()
+}
+
+/// A node with some members, of which the first is its neighbour.
+struct Office {
+    world: World,
+    switch: Switch,
+    members: Vec<Peer>,
+    events: Vec<PeerEvent>,
+    broadcasts: Vec<(NetworkTag, GossipMessage)>,
+}
+
+impl Office {
+    fn new(n_members: u16) -> Self {
+        let mut world = World::with(|it| {
+            *it = MembershipConfig { verify_gap: None, ..MembershipConfig::new(&network("old")) }
+        });
+        world.node.begin_with_known(Vec::new(), true, world.now);
+        let switch = Switch::new(network("old"), &world.node);
+        let members = (1..=n_members).map(Peer::new).collect();
+        let mut office =
+            Self { world, switch, members, events: Vec::new(), broadcasts: Vec::new() };
+        let peer = office.neighbour();
+        office.handle("old", Event::NeighbourUp(peer));
+        office.handle("old", Event::Synced { peer, end: SyncEnd::Complete });
+        (0..usize::from(n_members)).for_each(|member| office.announce(member, "old"));
+        office.run_for(secs(5));
+        (office.events, office.broadcasts) = Default::default();
+        office
+    }
+
+    fn neighbour(&self) -> PublicKey {
+        self.members[0].id()
+    }
+
+    fn handle(&mut self, secret: &str, event: Event<'_>) {
+        let World { node, now, .. } = &mut self.world;
+        node.take_in_topic(tag(secret), event, *now);
+        self.switch.poll(node, &mut StdRng::seed_from_u64(0), *now);
+        node.take_in(Event::Tick, *now);
+        node.check_invariants(*now);
+        for output in node.take_outputs() {
+            match output {
+                Output::Emit(event) => self.events.push(event),
+                Output::In(tag, TopicOutput::Broadcast(bytes)) => {
+                    self.broadcasts.push((tag, GossipMessage::decode(&bytes).unwrap()))
+                }
+                Output::Effect(Effect::Probe(addr)) => {
+                    let answer = Err(id_client::FailKind::Timeout);
+                    node.take_in(Event::Probed { peer: addr.id, answer }, *now);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn run_for(&mut self, time: Duration) {
+        for _ in 0..time.as_millis() / 100 {
+            self.world.advance(millis(100));
+            self.handle("old", Event::Tick);
+        }
+    }
+
+    /// Replaces the secret, as after a revocation if `is_confined`.
+    fn replace(&mut self, secret: &str, is_confined: bool) {
+        let World { node, now, .. } = &mut self.world;
+        let confined = node.topics.iter().map(|it| it.tag).filter(|_| is_confined).collect();
+        let members = self.members.iter().map(Peer::id).collect();
+        self.switch.restrict(
+            Restrictions { confined, members, ..Restrictions::default() },
+            node,
+            *now,
+        );
+        let (wanted, unsaved) = (vec![network(secret)], Default::default());
+        self.switch.follow(
+            &Follow { wanted, version: Some(7), unsaved, is_news: false, source: None },
+            node,
+            *now,
+        );
+        self.handle(secret, Event::NeighbourUp(self.neighbour()));
+    }
+
+    fn deliver(&mut self, secret: &str, message: &[u8]) {
+        self.handle(secret, Event::Gossip { message, from: self.neighbour() });
+    }
+
+    fn announce(&mut self, member: usize, secret: &str) {
+        self.members[member].network = network(secret);
+        let announcement = self.members[member].announce(self.world.now);
+        self.deliver(secret, &GossipMessage::announce(&announcement));
+    }
+
+    fn leave(&mut self, member: usize, secret: &str) {
+        self.members[member].network = network(secret);
+        let leave = self.members[member].leave(self.world.now);
+        self.deliver(secret, &GossipMessage::leave(&leave));
+    }
+
+    fn accuse(&mut self, by: usize, member: usize, secret: &str) {
+        let (by, suspect) = (&self.members[by], &self.members[member]);
+        let suspicion = Suspicion {
+            node_id: by.id(),
+            timestamp_secs: self.world.now.unix.as_secs(),
+            suspect: suspect.id(),
+            suspect_seq: suspect.seq,
+            seq: 1000,
+            network_tag: tag(secret),
+        };
+        let signed = SignedSuspicion::sign(suspicion, &by.key).unwrap();
+        self.deliver(secret, &GossipMessage::suspect(&signed));
+    }
+
+    fn view(&mut self) -> Arc<View> {
+        Arc::new(self.world.node.view())
+    }
+
+    fn n_topics(&self) -> usize {
+        self.world.node.topics.len()
+    }
+
+    fn has_sent_leave(&self) -> bool {
+        self.broadcasts.iter().any(|(_, it)| matches!(it, GossipMessage::Leave(_)))
+    }
+}
+
+#[test]
+fn change_causes_no_event_and_one_broadcast() {
+    let mut office = Office::new(4);
+    office.replace("new", true);
+    for member in 0..4 {
+        assert_eq!((office.view().entries.len(), office.n_topics()), (4, 2));
+        office.announce(member, "new");
+        office.run_for(secs(1));
+    }
+    office.run_for(secs(4));
+    assert_eq!((office.view().entries.len(), office.n_topics()), (4, 1));
+    assert!(office.events.is_empty(), "{:?}", office.events);
+    assert!(
+        matches!(office.broadcasts[..], [(sent_in, GossipMessage::Announce(_))] if sent_in == tag("new"))
+    );
+}
+
+#[test]
+fn confined_topic_is_kept_for_a_member_that_lags() {
+    let mut office = Office::new(2);
+    office.replace("new", true);
+    for _ in 0..29 {
+        office.announce(0, "new");
+        office.announce(1, "old");
+        office.run_for(secs(10));
+    }
+    assert!(office.n_topics() == 2 && office.events.is_empty() && !office.has_sent_leave());
+    office.run_for(secs(11));
+    assert!(office.n_topics() == 1 && office.has_sent_leave());
+    assert_eq!(office.view().entries.len(), 2, "only the failure detector removes a peer");
+}
+
+#[test]
+fn removed_secret_is_served_briefly() {
+    let mut office = Office::new(2);
+    office.replace("new", false);
+    office.announce(0, "new");
+    office.run_for(secs(11));
+    assert!(office.n_topics() == 1 && office.has_sent_leave());
+}
+
+#[test]
+fn series_of_changes_keeps_three_topics() {
+    let mut office = Office::new(2);
+    for n in 0..20 {
+        office.replace(&format!("secret {n}"), true);
+        office.announce(0, &format!("secret {n}"));
+        office.run_for(secs(1));
+        assert!(office.n_topics() <= 3, "{}", office.n_topics());
+    }
+    assert!(office.world.node.topic(tag("old")).is_some(), "a member lags there");
+}
+
+#[test]
+fn leave_that_overtakes_the_new_announcement_is_not_reported() {
+    let mut office = Office::new(2);
+    office.replace("new", true);
+    office.leave(1, "old");
+    office.announce(1, "new");
+    office.run_for(secs(20));
+    assert!(office.events.is_empty(), "{:?}", office.events);
+    office.leave(1, "new");
+    assert!(matches!(office.events[..], [PeerEvent::Left(_)]));
+}
+
+#[test]
+fn peer_that_stops_before_it_follows_has_left() {
+    let mut office = Office::new(2);
+    office.replace("new", true);
+    office.announce(0, "new");
+    office.leave(1, "old");
+    office.run_for(secs(15));
+    let peer = office.members[1].id();
+    assert_eq!(office.view().absent(&peer).map(|it| it.state), Some(PeerState::Left));
+}
+
+#[test]
+fn peer_that_stops_after_it_has_followed_leaves_at_once() {
+    for order in [["old", "new"], ["new", "old"]] {
+        let mut office = Office::new(2);
+        office.replace("new", true);
+        office.announce(1, "new");
+        order.into_iter().for_each(|secret| office.leave(1, secret));
+        assert!(matches!(office.events[..], [PeerEvent::Left(_)]), "{order:?}");
+        assert_eq!(office.view().under(tag("old"), |_| true).unwrap().entries.len(), 1);
+    }
+}
+
+#[test]
+fn peer_is_judged_only_in_its_newest_topic() {
+    let mut office = Office::new(3);
+    office.replace("new", true);
+    office.announce(1, "new");
+    office.accuse(0, 1, "old");
+    assert!(office.events.is_empty());
+    // The second one lags, and its accuser may have left the old topic.
+    office.accuse(0, 1, "new");
+    office.accuse(0, 2, "new");
+    assert!(matches!(office.events[..], [PeerEvent::Suspect(_), PeerEvent::Suspect(_)]));
+    office.announce(2, "old");
+    assert!(matches!(office.events[2], PeerEvent::Back(_)));
+}
+
+#[test]
+fn new_tag_is_refused_in_the_old_topic() {
+    let mut office = Office::new(1);
+    office.replace("new", true);
+    let mut thief = Peer::new(99);
+    for (secret, refusal) in [("new", Refusal::OtherNetwork), ("old", Refusal::Denied)] {
+        thief.network = network(secret);
+        office.deliver("old", &GossipMessage::announce(&thief.announce(office.world.now)));
+        assert_eq!(office.view().stats.refused(refusal), 1);
+    }
+    assert!(office.view().entry(&thief.id()).is_none());
+}
+
+#[test]
+fn each_secret_shows_its_own_announcements() {
+    let mut office = Office::new(2);
+    office.replace("new", true);
+    office.announce(0, "new");
+    office.members.extend([Peer::new(3), Peer::new(4)]);
+    (2..4).for_each(|newcomer| office.announce(newcomer, "new"));
+    office.leave(3, "new");
+    let view = office.view();
+    let tags = |secret, knows_former: bool| {
+        let part = view.under(tag(secret), |_| knows_former).unwrap();
+        assert_eq!(part.own.network_tag, tag(secret));
+        let all = part.entries.iter().cloned().chain(part.gone().into_iter().map(|it| it.entry));
+        let n_old = all.clone().filter(|it| it.tag() == tag("old")).count();
+        (n_old, all.count() - n_old)
+    };
+    assert_eq!(
+        [tags("old", true), tags("new", false), tags("new", true)],
+        [(2, 0), (0, 3), (1, 3)]
+    );
+    assert!(
+        view.is_changing_for(tag("new"), &[]) && !view.is_changing_for(tag("new"), &[tag("old")])
+    );
+    assert!(view.under(tag("other"), |_| true).is_none());
+}
+
+#[test]
+fn nothing_about_a_newcomer_enters_the_old_topic() {
+    let mut office = Office::new(1);
+    office.replace("new", true);
+    office.members.push(Peer::new(2));
+    office.announce(1, "new");
+    let newcomer = office.members[1].id();
+    office.world.node.suspect(newcomer, office.world.now);
+    office.run_for(secs(1));
+    assert!(office.broadcasts.iter().any(|(_, it)| matches!(it, GossipMessage::Suspect(_))));
+    assert!(office.broadcasts.iter().all(|(sent_in, _)| *sent_in == tag("new")));
+}

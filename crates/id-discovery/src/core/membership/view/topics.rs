@@ -1,0 +1,111 @@
+//! The part of a view that the holders of one secret may read.
+
+use std::sync::Arc;
+
+use id_proto::{NetworkTag, SignedAnnouncement, iroh_base::PublicKey};
+
+use crate::core::membership::{Entry, Membership, View};
+
+/// A snapshot of one [topic](crate::core::membership::topics).
+#[derive(Debug, Clone)]
+pub(in crate::core::membership) struct TopicSnapshot {
+    own: SignedAnnouncement,
+    is_removed: bool,
+    neighbours: Vec<PublicKey>,
+    /// Sorted by node id.
+    copies: Vec<Arc<Entry>>,
+}
+
+impl Membership {
+    /// Returns the topics for a view, or none if all peers are in the only one.
+    pub(in crate::core::membership) fn topic_snapshots(&self) -> Vec<TopicSnapshot> {
+        let is_mixed = self.topics.len() > 1 || self.topics[0].n_peers < self.table.len();
+        let topics = self.topics.iter().filter(|_| is_mixed).map(|it| TopicSnapshot {
+            own: self.announcer.own_in(it.tag).clone(),
+            is_removed: it.is_removed,
+            neighbours: it.neighbours.iter().copied().collect(),
+            copies: it.copies.values().cloned().collect(),
+        });
+        topics.collect()
+    }
+}
+
+impl View {
+    fn topic(&self, tag: NetworkTag) -> Option<&TopicSnapshot> {
+        self.knowledge.topics.iter().find(|it| it.own.network_tag == tag)
+    }
+
+    /// Returns whether the node uses or accepts the secret with this tag.
+    pub(crate) fn accepts(&self, tag: NetworkTag) -> bool {
+        self.topic(tag).map_or(tag == self.own.network_tag, |it| !it.is_removed)
+    }
+
+    /// Returns the peer's announcement in a topic.
+    pub(crate) fn entry_in(&self, tag: NetworkTag, peer: &PublicKey) -> Option<&Arc<Entry>> {
+        self.copy_of(self.entry(peer)?, tag)
+    }
+
+    fn copy_of<'a>(&'a self, entry: &'a Arc<Entry>, tag: NetworkTag) -> Option<&'a Arc<Entry>> {
+        if entry.tag() == tag {
+            return Some(entry);
+        }
+        let copies = &self.topic(tag)?.copies;
+        copies.binary_search_by_key(&entry.node_id(), |it| it.node_id()).ok().map(|at| &copies[at])
+    }
+
+    /// Returns the tag of each visible peer that has no announcement in this topic.
+    pub(crate) fn omitted_in(&self, tag: NetworkTag) -> impl Iterator<Item = NetworkTag> {
+        let entries = if self.knowledge.topics.is_empty() { &[][..] } else { &self.entries };
+        let omitted =
+            entries.iter().filter(move |it| !it.is_held() && self.copy_of(it, tag).is_none());
+        omitted.map(|it| it.tag())
+    }
+
+    /// Returns whether a change of the secret leaves peers out of [`Self::under`]. The peers of
+    /// accepted secrets may differ for good, and a client that has these secrets merges them.
+    pub(crate) fn is_changing_for(&self, tag: NetworkTag, former: &[NetworkTag]) -> bool {
+        let is_lagging = |it: NetworkTag| !self.accepts(it) && !former.contains(&it);
+        self.omitted_in(tag).any(|it| !self.accepts(tag) || is_lagging(it))
+    }
+
+    /// Returns the view for the holders of one secret, or `None` if the node has left its topic.
+    /// Unless that secret was removed, it includes the peers that lag under a tag that `is_known`.
+    pub(crate) fn under(
+        self: &Arc<Self>,
+        tag: NetworkTag,
+        is_known: impl Fn(NetworkTag) -> bool,
+    ) -> Option<Arc<Self>> {
+        let Some(topic) = self.topic(tag) else {
+            return (tag == self.own.network_tag).then(|| self.clone());
+        };
+        let is_shown = |it: &Entry| {
+            it.tag() == tag || !topic.is_removed && !self.accepts(it.tag()) && is_known(it.tag())
+        };
+        let entries = self
+            .entries
+            .iter()
+            .filter_map(|it| self.copy_of(it, tag).or(is_shown(it).then_some(it)));
+        let entries: Vec<_> = entries.cloned().collect();
+        let is_listed =
+            |peer: &PublicKey| entries.binary_search_by_key(peer, |it| it.node_id()).is_ok();
+        let is_visible = |peer: &&PublicKey| {
+            topic.neighbours.contains(peer) || !topic.is_removed && is_known(tag) && is_listed(peer)
+        };
+        let neighbours: Vec<_> = self.neighbours.iter().filter(is_visible).copied().collect();
+        let mut knowledge = self.knowledge.clone();
+        knowledge.topics.clear();
+        knowledge.presence.retain(is_shown);
+        knowledge.missing.retain(|_, it| is_shown(&it.entry));
+        let introducers = self.introducers.iter().filter(|it| is_listed(&it.share.introducer));
+        Some(Arc::new(Self {
+            own: topic.own.clone(),
+            isolated: self.isolated || neighbours.is_empty() && !self.neighbours.is_empty(),
+            neighbours,
+            n_unverified: entries.iter().filter(|it| it.verified.is_none()).count(),
+            introducers: introducers.copied().collect(),
+            stats: self.stats.clone(),
+            knowledge,
+            entries,
+        }))
+    }
+}

@@ -1,0 +1,214 @@
+//! The resources that derive from a secret: its gossip topic, its bootstrap channels and its responder.
+
+use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
+
+use id_client::Client;
+use id_proto::{NetworkTag, Seed};
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::{Actor, requests::Outcome};
+use crate::{
+    bootstrap::{self, Channels},
+    core::{Role, membership::TopicPlan, overlay::TopicOutput},
+    gossip::{self, Events, Notice, Topic, TopicCommand},
+    net::{Context, Evidence},
+    rpc::{Responder, networks::Joined},
+};
+
+/// Delay between sending a leave and closing the connections. Origin: a few continental round
+/// trips; iroh-gossip does not report when a message has been sent.
+const LEAVE_LINGER: Duration = Duration::from_millis(250);
+
+/// The target of the log lines about the node as a whole, which a filter for the actor omits.
+pub(super) const LOG_TARGET: &str = "id_discovery::runtime::instance";
+
+/// The secrets that a node serves, the one in use first.
+pub(crate) type ServedSecrets = Vec<Arc<ServedSecret>>;
+
+/// A secret under which the endpoint serves requests.
+#[derive(Debug)]
+pub(crate) struct ServedSecret {
+    pub(crate) responder: Arc<Responder>,
+    pub(crate) joined: Joined,
+}
+
+/// The actor's part of one secret.
+pub(crate) struct JoinedTopic {
+    pub(super) context: Context,
+    pub(super) client: Client,
+    served: Arc<ServedSecret>,
+    channels: Channels,
+    /// `None` without gossip.
+    pub(super) gossip: Option<Topic>,
+    events: Option<Events>,
+}
+
+/// The senders by which other tasks follow the topics.
+#[derive(Debug, Default)]
+pub(crate) struct Published {
+    pub(crate) served: watch::Sender<ServedSecrets>,
+    pub(crate) contexts: watch::Sender<Vec<Context>>,
+}
+
+impl JoinedTopic {
+    pub(super) fn tag(&self) -> NetworkTag {
+        self.context.network.tag()
+    }
+
+    pub(super) fn command(&mut self, command: TopicCommand) {
+        self.gossip.iter_mut().zip([command]).for_each(|(topic, command)| topic.command(command));
+    }
+
+    /// Returns the events that are waiting.
+    pub(super) fn take_queued(&mut self) -> Vec<gossip::Event> {
+        let Some(events) = &mut self.events else { return Vec::new() };
+        (0..events.len()).filter_map(|_| events.try_recv().ok()).collect()
+    }
+
+    /// Sends the queued commands, and disconnects. A leave needs time to reach the neighbours.
+    pub(super) async fn close(self, has_listeners: bool) {
+        if let Some(mut topic) = self.gossip {
+            topic.flush().await;
+            if has_listeners && self.context.role == Role::Member {
+                tokio::time::sleep(LEAVE_LINGER).await;
+            }
+            topic.shutdown().await;
+        }
+    }
+}
+
+/// Returns the next gossip event of any topic. Never completes if gossip is disabled or has ended.
+pub(super) async fn next_event(topics: &mut [JoinedTopic]) -> (NetworkTag, gossip::Event) {
+    poll_fn(|cx| {
+        for topic in topics.iter_mut() {
+            match topic.events.as_mut().map(|it| it.poll_recv(cx)) {
+                Some(Poll::Ready(Some(event))) => return Poll::Ready((topic.tag(), event)),
+                Some(Poll::Ready(None)) => {
+                    warn!("gossip has ended");
+                    topic.events = None;
+                }
+                Some(Poll::Pending) | None => {}
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+impl Actor {
+    pub(super) fn topic(&self, tag: NetworkTag) -> Option<&JoinedTopic> {
+        self.topics.iter().find(|it| it.tag() == tag)
+    }
+
+    /// Enters and leaves topics, and applies their access lists, which closes denied connections.
+    pub(crate) fn set_topics(&mut self, plans: &[TopicPlan]) {
+        // A responder must find its topic in the view.
+        self.publish_view(self.context.clock.now().mono);
+        let mut old = std::mem::take(&mut self.topics);
+        for plan in plans {
+            let known = old.iter().position(|it| it.tag() == plan.network.tag());
+            let topic = known.map_or_else(|| self.enter(plan), |at| old.remove(at));
+            // Every reload sets the lists, and should write nothing if they are the same.
+            if topic.context.access.list() != plan.access {
+                topic.context.access.set(plan.access.clone());
+                self.save_at = Duration::ZERO;
+            }
+            // A confined topic serves only members, which may need longer to follow.
+            topic.context.evidence.set_retired(plan.is_removed && !plan.is_confined);
+            self.topics.push(topic);
+        }
+        for topic in old {
+            info!(target: LOG_TARGET, event = "network_left", network = %topic.tag(), "left the network of an old secret");
+            topic.served.joined.leave();
+            self.tasks.spawn(async move {
+                topic.close(true).await;
+                Outcome::Reported
+            });
+        }
+        self.host.networks.update_access();
+        self.context.access.set(plans[0].access.clone());
+        let before = std::mem::replace(&mut self.context.network, plans[0].network.clone());
+        if before.is_private() != self.context.network.is_private() {
+            self.set_bootstrap(&self.configured.values().cloned().collect::<Vec<_>>());
+        }
+        let tags = |it: &[Context]| it.iter().map(|it| it.network.tag()).collect::<Vec<_>>();
+        let contexts: Vec<_> = self.topics.iter().map(|it| it.context.clone()).collect();
+        if tags(&contexts) != tags(&self.published.contexts.borrow()) {
+            self.published
+                .served
+                .send_replace(self.topics.iter().map(|it| it.served.clone()).collect());
+            self.published.contexts.send_replace(contexts);
+        }
+    }
+
+    fn enter(&self, plan: &TopicPlan) -> JoinedTopic {
+        let (network, evidence) = (plan.network.clone(), Evidence::default());
+        let mut sources = self.bootstrap.clone();
+        sources.hosts.seeds.clone_from(&self.seeds.borrow());
+        evidence.set_bootstrap(self.configured.keys().copied());
+        evidence.set_seeds(&sources.hosts.seeds);
+        let access = self.host.networks.access().beside((*plan.access).clone());
+        let context =
+            Context { network: network.clone(), access, evidence, ..self.context.clone() };
+        let subscribe = || Topic::subscribe(&context, &self.host.topics);
+        let (gossip, events) = self.has_gossip.then(subscribe).unzip();
+        // Without gossip there is no topic to join, so bootstrap is pointless.
+        let open = |sources: bootstrap::Config| {
+            Channels::open(sources, &context, self.input_sender.clone())
+        };
+        let channels = self.has_gossip.then_some(sources).map(open).unwrap_or_default();
+        let client = Client::new(context.endpoint.clone()).with_network(network.clone());
+        let responder = Arc::new(Responder {
+            network,
+            client: Some(client.clone()),
+            channels: channels.reports(self.has_gossip.then(|| context.gossip.clone())),
+            access: context.access.clone(),
+            evidence: context.evidence.clone(),
+            ..self.responder.clone()
+        });
+        info!(target: LOG_TARGET, event = "serving", node_id = %responder.me, network = %responder.network.tag(), "serving");
+        let served =
+            Arc::new(ServedSecret { joined: self.host.networks.add(responder.clone()), responder });
+        JoinedTopic { context, client, served, channels, gossip, events }
+    }
+
+    pub(super) fn set_seeds(&self, seeds: &[Seed]) {
+        for topic in &self.topics {
+            topic.context.evidence.set_seeds(seeds);
+            topic.channels.set_seeds(seeds.to_vec());
+        }
+    }
+
+    /// Makes the bootstrap channels submit their peers again, after the candidates were reset.
+    pub(super) fn resubmit(&self) {
+        self.topics.iter().for_each(|it| it.channels.resubmit());
+    }
+
+    /// Queues a command for the gossip of each topic.
+    pub(super) fn command_all(&mut self, command: impl Fn() -> TopicCommand) {
+        self.topics.iter_mut().for_each(|it| it.command(command()));
+    }
+
+    pub(super) fn perform_in(&mut self, tag: NetworkTag, output: TopicOutput) {
+        let Some(topic) = self.topics.iter_mut().find(|it| it.tag() == tag) else { return };
+        let command = match output {
+            TopicOutput::Broadcast(message) => {
+                let gossip = topic.gossip.as_mut().filter(|_| topic.context.role == Role::Member);
+                return gossip.map_or((), |it| it.broadcast(message));
+            }
+            TopicOutput::Proven(peer) => return topic.context.evidence.note_proof(peer),
+            TopicOutput::Join(peer) => TopicCommand::Join(vec![peer]),
+            TopicOutput::RequestNeighbour(peer, priority) => {
+                TopicCommand::RequestNeighbour(peer, priority)
+            }
+            TopicOutput::MeshPolicy(policy) => TopicCommand::Policy(policy),
+            TopicOutput::Ping(peers) => TopicCommand::Ping(peers),
+            TopicOutput::SendDigest(peer, digest) => {
+                TopicCommand::Notify(peer, Notice::Digest(digest))
+            }
+            TopicOutput::Prove(peer, proof) => TopicCommand::Notify(peer, Notice::Entered(proof)),
+        };
+        topic.command(command);
+    }
+}
