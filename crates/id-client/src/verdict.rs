@@ -344,7 +344,7 @@ mod tests {
             (&informed, Member, [1, 0, 0], Some(SEARCHING)),
             (&informed, Member, [0, 2, 0], Some(OTHER_SECRET)),
             (&merging, Member, [1, 3, 2], None),
-            (&plain, Member, [1, 2, 2], Some(SEARCHING)),
+            (&plain, Member, [1, 2, 2], Some("the network is changing its secret")),
             (&plain, Member, [0, 2, 2], Some(OTHER_SECRET)),
         ] {
             assert_eq!(doubt(network, state, counts).as_deref(), expected, "{state:?} {counts:?}");
