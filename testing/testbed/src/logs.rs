@@ -15,6 +15,9 @@ use std::{
 use anyhow::{Context, Result};
 use serde_json::Value;
 
+/// The versions that keep a table for each secret, and drop its peers without logging them.
+const TABLE_PER_SECRET: [&str; 5] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
+
 /// One line of the log that is about peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
@@ -54,6 +57,8 @@ struct Table {
     /// The networks that the node is in, and since when these.
     networks: BTreeSet<String>,
     networks_since: Option<SystemTime>,
+    /// Whether all networks share one table, which a change of the secret leaves as it is.
+    is_shared: bool,
 }
 
 impl Log {
@@ -213,6 +218,7 @@ enum Line {
     Removed { peer: String, network: String },
     NetworkJoined(String),
     NetworkLeft(String),
+    Started { version: String },
 }
 
 impl Table {
@@ -220,6 +226,10 @@ impl Table {
     fn take_in(&mut self, at: SystemTime, line: Line) -> Vec<Event> {
         match line {
             Line::Neighbour(event) => vec![event],
+            Line::Started { version } => {
+                self.is_shared = !version.split('+').any(|it| TABLE_PER_SECRET.contains(&it));
+                Vec::new()
+            }
             Line::Added { peer, network } => {
                 let networks = self.peers.entry(peer.clone()).or_default();
                 networks.insert(network);
@@ -234,6 +244,9 @@ impl Table {
             Line::NetworkLeft(network) => {
                 self.networks.remove(&network);
                 self.networks_since = Some(at);
+                if self.is_shared {
+                    return Vec::new();
+                }
                 let peers: Vec<_> = self.peers.keys().cloned().collect();
                 peers.into_iter().filter_map(|peer| self.remove(peer, &network)).collect()
             }
@@ -244,7 +257,7 @@ impl Table {
     fn remove(&mut self, peer: String, network: &str) -> Option<Event> {
         let networks = self.peers.get_mut(&peer)?;
         networks.remove(network);
-        networks.is_empty().then(|| {
+        (self.is_shared || networks.is_empty()).then(|| {
             self.peers.remove(&peer);
             Event::Removed(peer)
         })
@@ -268,6 +281,7 @@ fn parse(line: &str) -> Option<(SystemTime, Line)> {
         "neighbour_down" => Line::Neighbour(Event::NeighbourDown),
         "peer_added" => Line::Added { peer: peer?, network },
         "peer_removed" => Line::Removed { peer: peer?, network },
+        "started" => Line::Started { version: field("version")? },
         "serving" => Line::NetworkJoined(network),
         "network_left" => Line::NetworkLeft(network),
         _ => return None,
@@ -371,6 +385,19 @@ mod tests {
         ]);
         assert_eq!(log.listed(at(9))["a"], [at(1)..at(7)]);
         assert_eq!(log.alone_in(), Some(("new", at(5))));
+    }
+
+    #[test]
+    fn shared_table_keeps_peers_when_a_network_is_left() {
+        for (version, end) in [("0.1.4+3004dad", 2), ("0.1.5+0000000", 3)] {
+            let log = log_of(&[
+                line(0, &format!(r#""event":"started","version":"{version}""#)),
+                line(1, r#""event":"peer_added","peer":"a","network":"old""#),
+                line(2, r#""event":"network_left","network":"old""#),
+                line(3, r#""event":"peer_removed","peer":"a","network":"new""#),
+            ]);
+            assert_eq!(log.listed(at(9))["a"], [at(1)..at(end)], "{version}");
+        }
     }
 
     #[test]
