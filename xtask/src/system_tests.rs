@@ -100,6 +100,10 @@ pub(crate) fn all() -> Vec<Trial> {
         let is_ci = NEWEST_AND_OLDEST.contains(&commit);
         let clients = name(if is_ci { "compat::clients" } else { "release::compat::clients" });
         tests.push(test(clients, |it| id_compat::check_clients(it, commit)));
+        if RELEASES[..2].contains(&commit) {
+            let revocation = name("release::compat::revocation");
+            tests.push(test(revocation, |it| id_compat::check_revocation(it, commit)));
+        }
         let own_lock = name(&format!("release::own-lock-{}", index % 2 + 1));
         tests.push(test(own_lock, |it| id_compat::check_own_lock(it, commit)));
     }

@@ -6,6 +6,7 @@ mod interface;
 mod network;
 mod reexports;
 mod release;
+mod revocation;
 mod secret;
 
 use std::thread;
@@ -57,6 +58,12 @@ pub fn check_network(project: &Project, commits: Commits<'_>) -> Result<()> {
 /// Changes the secret of such a network.
 pub fn check_secret(project: &Project, commits: Commits<'_>) -> Result<()> {
     secret::change(&unpack(project, commits)?, &project.built_binaries()?)
+}
+
+/// Revokes members of a network in which half of the nodes run this release, which has rosters.
+pub fn check_revocation(project: &Project, commit: &'static str) -> Result<()> {
+    let release = Release::unpack(project, commit, Lock::Todays)?;
+    revocation::check(release.name, &release.binaries, &project.built_binaries()?)
 }
 
 /// Builds a release with its own lock file, and runs it in a network with today's nodes. Only

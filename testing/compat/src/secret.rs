@@ -124,7 +124,7 @@ fn has_fields(now: &Value, then: &Value) -> bool {
     }
 }
 
-fn await_full_tables(mixed: &mut Mixed<'_>) -> Result<()> {
+pub(super) fn await_full_tables(mixed: &mut Mixed<'_>) -> Result<()> {
     let since = tables::await_logs(&mut mixed.swarm, Instant::now() + LIMIT)?;
     since.map(drop).context("the nodes do not all list each other")
 }
@@ -134,7 +134,8 @@ fn run(mixed: &Mixed<'_>, side: Side<'_>, number: u16, args: &[&str]) -> Result<
     cli(mixed, side, number, &[&["secret"], args].concat())
 }
 
-fn cli(mixed: &Mixed<'_>, side: Side<'_>, number: u16, args: &[&str]) -> Result<String> {
+/// Runs `id-cli` of `side` on the data directory of that side's node `number`.
+pub(super) fn cli(mixed: &Mixed<'_>, side: Side<'_>, number: u16, args: &[&str]) -> Result<String> {
     let mut command = Command::new(&side.binaries.cli);
     forget_settings(&mut command);
     let data_dir = mixed.swarm.dir().join(side.node_name(number));

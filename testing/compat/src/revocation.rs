@@ -1,0 +1,99 @@
+//! Revocations in a network with a roster, half of whose members run an earlier release.
+
+use std::{
+    collections::BTreeSet,
+    thread,
+    time::{Duration, Instant, SystemTime},
+};
+
+use anyhow::{Context, Result, ensure};
+use id_harness::poll;
+use id_testbed::{project::Binaries, swarm::REST};
+use serde_json::{Value, json};
+
+use super::{
+    network::{LIMIT, Mixed, Side},
+    secret::{await_full_tables, cli},
+};
+
+/// Origin: a network with more than 16 peers counts as large, and hands its links over.
+const N_NODES: u16 = 24;
+/// How long the tables are observed after all nodes have left the old topic. Origin: longer than the
+/// detection of a crash.
+const QUIET: Duration = Duration::from_secs(20);
+
+/// Lets an operator of each version revoke a member of the other. Even nodes run the release.
+pub(super) fn check(name: &'static str, released: &Binaries, todays: &Binaries) -> Result<()> {
+    let sides = [(name, released), ("today", todays)];
+    let sides = sides.map(|(name, binaries)| Side { name, binaries, flags: "", has_keyring: true });
+    let mut mixed = Mixed::new(sides.to_vec())?;
+    mixed.start(Side { flags: "init office", ..sides[0] }, 0)?;
+    for number in 1..N_NODES {
+        let side = side_of(&mixed, number);
+        let invitation = run(&mixed, 0, &["invite", "--name", &side.node_name(number)])?;
+        mixed.start(Side { flags: &format!("join {}", invitation.trim()), ..side }, number)?;
+    }
+    await_full_tables(&mut mixed)?;
+    run(&mixed, 0, &["operators", "add", &sides[1].node_name(1)])?;
+    let start = SystemTime::now();
+    for (operator, revoked) in [(0, N_NODES - 1), (1, N_NODES - 2)] {
+        let by = side_of(&mixed, operator).name;
+        revoke(&mut mixed, operator, revoked).with_context(|| format!("revocation by {by}"))?;
+        check_tables(&mixed, revoked, start).with_context(|| format!("revocation by {by}"))?;
+    }
+    mixed.swarm.stop()
+}
+
+/// Revokes the last member, checks that the others follow, and reads their logs after [`QUIET`].
+fn revoke(mixed: &mut Mixed<'_>, operator: u16, revoked: u16) -> Result<()> {
+    let (start, n_members) = (SystemTime::now(), usize::from(revoked));
+    let id = mixed.swarm.nodes()[n_members].id.clone();
+    run(mixed, operator, &["revoke", &id, "--timeout", "60"])?;
+    let took = start.elapsed()?;
+    let secret = run(mixed, operator, &["secret", "show"])?;
+    for number in 0..=revoked {
+        let has_secret = run(mixed, number, &["secret", "show"])? == secret;
+        ensure!(has_secret == (number != revoked), "node {number} has the wrong secret");
+    }
+    let moved = poll(Instant::now() + LIMIT, REST, || {
+        mixed.swarm.follow_logs()?;
+        let mut since = mixed.swarm.nodes()[..n_members].iter().map(|it| it.log.alone_in());
+        Ok(since.all(|it| it.is_some_and(|(_, at)| at > start)).then(|| start.elapsed()))
+    })?;
+    let moved = moved.context("a member stays in the old topic")??;
+    let by = side_of(mixed, operator).name;
+    println!("  a revocation by {by} takes {took:.1?}, and all leave the old topic in {moved:.1?}");
+    thread::sleep(QUIET);
+    mixed.swarm.follow_logs()
+}
+
+/// Checks that today's nodes have removed no member since `start`, and list exactly the members to
+/// the release's `id-cli`.
+fn check_tables(mixed: &Mixed<'_>, n_members: u16, start: SystemTime) -> Result<()> {
+    let members = &mixed.swarm.nodes()[..n_members.into()];
+    let ids: BTreeSet<_> = members.iter().map(|it| it.id.as_str()).collect();
+    for (number, node) in (0..).zip(members).skip(1).step_by(2) {
+        let removed = node.log.removed_after(start).filter(|it| ids.contains(it));
+        let removed: Vec<_> = removed.map(|it| mixed.swarm.name_of(it)).collect();
+        ensure!(removed.is_empty(), "{} has removed {removed:?}", node.name);
+
+        let asker = Side { binaries: mixed.sides[0].binaries, ..mixed.sides[1] };
+        let answer = cli(mixed, asker, number, &["peers", "--depth", "0", "--json"])?;
+        let answer: Value = serde_json::from_str(&answer)?;
+        let peers = answer["peers"].as_array().into_iter().flatten();
+        let listed: BTreeSet<_> = peers.filter_map(|it| it["node_id"].as_str()).collect();
+        let is_exact = listed == ids && answer["summary"]["rejected"] == json!({});
+        ensure!(is_exact, "{} does not list exactly the members: {answer:#}", node.name);
+    }
+    println!("  today's nodes have kept all {n_members} members, and list them to the release");
+    Ok(())
+}
+
+fn side_of<'a>(mixed: &Mixed<'a>, number: u16) -> Side<'a> {
+    mixed.sides[usize::from(number % 2)]
+}
+
+/// Runs `id-cli` on a node's data directory, in that node's version.
+fn run(mixed: &Mixed<'_>, number: u16, args: &[&str]) -> Result<String> {
+    cli(mixed, side_of(mixed, number), number, args)
+}
