@@ -12,6 +12,7 @@ mod diagnoses;
 mod doctor;
 mod events;
 mod guides;
+mod handover;
 mod heal;
 mod hostile_dht;
 mod interfaces;
@@ -225,6 +226,9 @@ const SINGLE: &[Scenario] = &[
     alone(Ci,  "readers-19",                   19, NONE,          &|it| readers::history(it, 2, Work::Revocations), "the same during two handovers of a large network"),
     alone(Release, "readers-mixed-19",         19, NONE,          &|it| readers::history(it, 2, Work::Mixed), "the same with restarts and faults"),
     alone(Release, "readers-20-revocations",   20, NONE,          &|it| readers::history(it, 20, Work::Revocations), "the same during 20 revocations among 20"),
+    alone(Ci,  "handover-lists",               20, NONE,          &handover::lists_beside_laggard,    "`peers` is read while a member lags 15 s behind a revocation: failed, short and slow answers"),
+    s(Bench,   "handover-lists-100",           100, NONE,         &handover::lists,                   "`peers` is read during a revocation among 100: failed and short answers; use release builds"),
+    alone(Release, "handover-series",          20, within(5),     &handover::series,                  "a member stops right after a revocation: all report its leave; 10 more overlap in at most 5 secrets"),
     s(Ci,      "sources",                      4,  NONE,          &sources::flags,                    "the flags of `peers` with gossip, bootstrap peers and a bare id, on a machine without a node"),
     s(Ci,      "lan-only",                     2,  NONE,          &sources::lan_only,                 "nodes with a shared secret that cannot meet name --internet"),
     s(Ci,      "relayed-diagnosis",            3,  NONE,          &hubs::diagnosis,                   "ping and peers -v show a direct path behind NAT, and doctor and the log name a dead hub"),

@@ -26,7 +26,7 @@ use crate::{report::Finding, world::World};
 const OPERATOR: usize = 1;
 const PATIENT: usize = 2;
 /// Half of a round trip.
-const DELAY: Duration = Duration::from_millis(20);
+pub(super) const DELAY: Duration = Duration::from_millis(20);
 const HTTP: [&str; 2] = ["--http", "0.0.0.0:9479"];
 const DNS: [&str; 2] = ["--dns", "127.0.0.1:8600"];
 

@@ -51,7 +51,7 @@ fn invite_with_secret(world: &mut World, by: usize, host: usize) -> Result<()> {
     world.start(host, &["join", &invitation])
 }
 
-fn operators(world: &World, host: usize) -> Result<Vec<String>> {
+pub(super) fn operators(world: &World, host: usize) -> Result<Vec<String>> {
     let document = world.document(host, &["secret", "status"])?;
     let all = document["operators"].as_array().into_iter().flatten();
     Ok(all.filter_map(|it| it.as_str().map(str::to_owned)).collect())

@@ -20,7 +20,7 @@ pub(super) fn office(world: &mut World, n: usize) -> Result<()> {
     await_agreement(world, &(1..=n).collect::<Vec<_>>())
 }
 
-fn invite(world: &mut World, by: usize, host: usize) -> Result<()> {
+pub(super) fn invite(world: &mut World, by: usize, host: usize) -> Result<()> {
     let [invitation, _] = world.expect(by, &["invite", "--name", &format!("n{host:02}")], 0)?;
     world.start(host, &["join", &invitation])
 }

@@ -92,10 +92,20 @@ impl World {
 
     /// Returns the times at which the node on `host` has logged `event`.
     pub(crate) fn logged(&self, host: usize, event: &str) -> Result<Vec<SystemTime>> {
+        Ok(self.logged_fields(host, event)?.into_iter().map(|(at, _)| at).collect())
+    }
+
+    /// Returns the time and the fields of each `event` in the log of the node on `host`.
+    pub(crate) fn logged_fields(
+        &self,
+        host: usize,
+        event: &str,
+    ) -> Result<Vec<(SystemTime, Value)>> {
         let text = fs::read_to_string(self.node(host)?.log.path())?;
         let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let lines = lines.filter(|line| line["fields"]["event"] == event);
-        Ok(lines.filter_map(|line| logs::parse_timestamp(line["timestamp"].as_str()?)).collect())
+        let time = |line: &Value| logs::parse_timestamp(line["timestamp"].as_str()?);
+        Ok(lines.filter_map(|line| Some((time(&line)?, line["fields"].clone()))).collect())
     }
 
     /// Puts the data directory of `host` on a small disk, before its node first starts.
