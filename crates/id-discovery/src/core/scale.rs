@@ -36,6 +36,9 @@ pub(crate) const JOIN_TIME: Duration = Duration::from_secs(2);
 /// How long a node waits for its neighbours to enter a new topic. Origin: a guess; a pull, a save
 /// and a dial on a busy machine.
 pub(crate) const LINK_TIME: Duration = Duration::from_secs(5);
+/// How long a topic is kept after all peers have followed, in all releases. Origin: they need this
+/// node's announcement in the new topic, with a lost packet.
+pub(crate) const LINGER: Duration = Duration::from_secs(3);
 /// How long further peers are expected after the last one has entered a topic. Origin: a guess; twice
 /// [`LINK_TIME`].
 pub(crate) const FILL_TIME: Duration = Duration::from_secs(10);

@@ -59,6 +59,8 @@ pub(super) struct Topic {
     pub(super) digest: TableDigest,
     /// Until when the first announcements of known peers are expected.
     pub(super) filling_until: Option<Duration>,
+    /// When the node first entered a newer topic.
+    pub(super) superseded_at: Option<Duration>,
     /// The last response to a poll of the links, and the time of that poll.
     polled: Option<(Duration, Links)>,
 }
@@ -66,7 +68,7 @@ pub(super) struct Topic {
 impl Topic {
     pub(super) fn new(tag: NetworkTag, access: Arc<AccessList>) -> Self {
         let (neighbours, copies, leaves, digest) = Default::default();
-        let (is_removed, n_peers, filling_until, polled) = (false, 0, None, None);
+        let (is_removed, n_peers, filling_until, superseded_at, polled) = Default::default();
         Self {
             tag,
             access,
@@ -77,6 +79,7 @@ impl Topic {
             n_peers,
             digest,
             filling_until,
+            superseded_at,
             polled,
         }
     }
@@ -222,6 +225,7 @@ impl Membership {
     }
 
     fn enter_topic(&mut self, tag: NetworkTag, now: Now) -> Topic {
+        self.topics.iter_mut().for_each(|it| _ = it.superseded_at.get_or_insert(now.mono));
         self.syncs.enter_topic(tag);
         self.announcer.enter_topic(tag, &self.table, now, &mut self.out);
         let filling_until = Some(now.mono + FILL_TIME);

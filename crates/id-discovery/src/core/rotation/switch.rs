@@ -19,7 +19,7 @@ use crate::core::{
     interface::{Priority, TopicOutput},
     keyring::Restrictions,
     membership::{FEW_NEIGHBOURS, Membership, TopicPlan},
-    scale::{LINK_TIME, for_size},
+    scale::{LINGER, LINK_TIME, for_size},
 };
 
 /// How long a removed secret is served, unless its topic is confined. Origin: a keyring spreads
@@ -28,9 +28,6 @@ const REMOVED_FOR: Duration = Duration::from_secs(10);
 /// How long a confined topic is kept for members that lag. They still serve the revoked node, so they
 /// are cut off in the end. Origin: a guess; far longer than a starved machine needs for a pull.
 const CONFINED_FOR: Duration = Duration::from_secs(300);
-/// How long a topic is kept after all peers have followed. Origin: they need this node's announcement
-/// in the new topic, with a lost packet.
-const LINGER: Duration = Duration::from_secs(3);
 /// The interval of reviews while there are several topics. Origin: a review reads the table.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 

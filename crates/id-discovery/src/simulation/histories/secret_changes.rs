@@ -3,18 +3,17 @@
 
 use std::time::Duration;
 
+use id_proto::PeerState;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{
     checker::{Bounds, Broken, check, check_with},
+    cluster::Cluster,
     history::{Fault, History, Layout, OPERATOR, Rules, Step},
+    host::Host,
     seeds_by_hand,
 };
-use crate::simulation::tests::report;
-
-use super::{cluster::Cluster, host::Host};
-use crate::core::PeerEvent;
-use id_proto::PeerState;
+use crate::{core::PeerEvent, simulation::tests::report};
 
 const REVOKED_AT: f64 = 100.0;
 
@@ -46,6 +45,17 @@ fn generate(seed: u64) -> History {
     History { seed, rules: Rules::Roster, layout: Layout::open(n), steps }
 }
 
+/// Returns a revocation among 20 hosts, of which one stops while the members enter the new topic.
+fn stop_during_handover(seed: u64) -> History {
+    let rng = &mut StdRng::seed_from_u64(seed);
+    let (host, at) = (rng.random_range(OPERATOR + 1..19), rng.random_range(0.0..2.0));
+    let steps = vec![
+        Step::new(40.0, Fault::Revoke, [19], 0.0),
+        Step::new(40.0 + at, Fault::Stop, [host], 0.0),
+    ];
+    History { seed, rules: Rules::Roster, layout: Layout::open(20), steps }
+}
+
 fn check_strictly(histories: impl Iterator<Item = History>) {
     let failed = histories.filter(|it| broken_by_change(it).is_some()).map(|it| it.seed);
     assert_eq!(failed.collect::<Vec<_>>(), [0; 0]);
@@ -59,6 +69,12 @@ fn assert_strict(history: &History) {
 #[ignore = "takes minutes; N is the number of histories, SEED the first seed"]
 fn strict_revocations_by_hand() {
     check_strictly(seeds_by_hand(300).map(generate));
+}
+
+#[test]
+#[ignore = "long"]
+fn stop_during_a_handover_is_reported_in_time() {
+    check_strictly(seeds_by_hand(10).map(stop_during_handover));
 }
 
 #[test]

@@ -3,13 +3,16 @@
 //! The one from the best topic is the peer's entry in the table. The other topics keep theirs as
 //! copies, for the nodes and clients that accept only their tag.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use id_proto::{NetworkTag, SignedLeave, iroh_base::PublicKey};
 
-use crate::core::membership::{
-    Effect, Entry, Membership, Now, Removal, TagState, event::Provenance,
-    liveness::challenges::Stage,
+use crate::core::{
+    membership::{
+        Effect, Entry, Membership, Now, Removal, TagState, Topic, event::Provenance,
+        liveness::challenges::Stage,
+    },
+    scale::LINGER,
 };
 
 impl Membership {
@@ -105,7 +108,7 @@ impl Membership {
     /// Applies the leave of a listed peer to its topic. Returns whether the peer has left the network.
     ///
     /// A peer that lags may have moved on, so it is challenged. It counts as having left only if it
-    /// fails to respond.
+    /// fails to respond. No peer moves on until [`LINGER`] after this node has followed, however.
     pub(in crate::core::membership) fn is_final_leave(
         &mut self,
         leave: &SignedLeave,
@@ -119,7 +122,10 @@ impl Membership {
         if self.drop_announcement(tag, &peer, now) {
             return false;
         }
-        let Some(topic) = self.topic_mut(tag).filter(|it| it.is_removed) else { return true };
+        let is_late = |at: Duration| now.mono >= at + LINGER;
+        let may_have_moved =
+            |it: &&mut Topic| it.is_removed && it.superseded_at.is_none_or(is_late);
+        let Some(topic) = self.topic_mut(tag).filter(may_have_moved) else { return true };
         topic.leaves.insert(peer, leave.clone());
         self.challenges.dispute(peer, entry.announcement.seq, Stage::Recall, now.mono);
         false

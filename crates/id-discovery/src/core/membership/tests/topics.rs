@@ -203,6 +203,7 @@ fn series_of_changes_keeps_three_topics() {
 fn leave_that_overtakes_the_new_announcement_is_not_reported() {
     let mut office = Office::new(2);
     office.replace("new", true);
+    office.run_for(secs(3));
     office.leave(1, "old");
     office.announce(1, "new");
     office.run_for(secs(20));
@@ -213,13 +214,17 @@ fn leave_that_overtakes_the_new_announcement_is_not_reported() {
 
 #[test]
 fn peer_that_stops_before_it_follows_has_left() {
-    let mut office = Office::new(2);
-    office.replace("new", true);
-    office.announce(0, "new");
-    office.leave(1, "old");
-    office.run_for(secs(15));
-    let peer = office.members[1].id();
-    assert_eq!(office.view().absent(&peer).map(|it| it.state), Some(PeerState::Left));
+    // Only a late leave can be that of a peer that has moved on, and needs a challenge.
+    for (stops_after, known_after) in [(0, 0), (2, 0), (3, 15)] {
+        let mut office = Office::new(2);
+        office.replace("new", true);
+        office.announce(0, "new");
+        office.run_for(secs(stops_after));
+        office.leave(1, "old");
+        office.run_for(secs(known_after));
+        let peer = office.members[1].id();
+        assert_eq!(office.view().absent(&peer).map(|it| it.state), Some(PeerState::Left));
+    }
 }
 
 #[test]
