@@ -155,7 +155,7 @@ pub(super) fn series(world: &mut World) -> Result<Finding> {
     delay(world)?;
     office(world, last)?;
     let (id, start) = (world.id(leaver)?, SystemTime::now());
-    let command = world.start_cli(OPERATOR, &["revoke", &format!("n{last:02}")])?;
+    let mut command = world.start_cli(OPERATOR, &["revoke", &format!("n{last:02}")])?;
     until("the member follows", || Ok(n_served(world, leaver)?.len() > 1))?;
     let (stopped, mut took) = (SystemTime::now(), Duration::ZERO);
     world.stop(&[leaver])?;
@@ -169,7 +169,8 @@ pub(super) fn series(world: &mut World) -> Result<Finding> {
         ensure!(fields["reason"] == "left", "host {host} reports no leave: {fields}");
         took = took.max(since(stopped, at));
     }
-    drop(command);
+    let exit = command.ended()?;
+    ensure!(exit.success(), "`revoke` has waited for the member that has left: {exit}");
 
     let first = leaver - N_REVOCATIONS;
     let series = (first..leaver).map(|host| revoke(world, host)).sum::<Result<Duration>>()?;

@@ -63,6 +63,8 @@ pub(crate) struct Secrets {
     pub(crate) members: BTreeMap<PublicKey, Member>,
     /// The listed nodes that it has no record of.
     unseen: BTreeSet<PublicKey>,
+    /// The nodes that it has reported as lost or left, and not merely as out of its reach.
+    departed: BTreeSet<PublicKey>,
     pub(crate) unfinished: BTreeSet<Unfinished>,
     roster: Option<Roster>,
 }
@@ -101,17 +103,23 @@ impl Secrets {
             networks,
             members: BTreeMap::new(),
             unseen: BTreeSet::new(),
+            departed: BTreeSet::new(),
             unfinished,
             roster,
         };
         // The data directory may still name an older secret, if it is full or has just changed.
-        let session = match secrets.networks.iter().any(|(it, _)| it.tag() == network.tag()) {
-            true => session,
-            false => client.clone().with_network(only(secrets.newest())).over(node),
+        let current = match secrets.networks.iter().any(|(it, _)| it.tag() == network.tag()) {
+            true => network.clone(),
+            false => only(secrets.newest()),
         };
+        let current = current.formerly(secrets.removed().iter().rev().map(Network::tag));
+        let session = client.clone().with_network(current).over(node);
         let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
         for peer in session.states().await?.into_iter().filter(|peer| is_gone(peer.state)) {
             secrets.note(&peer.entry.announcement);
+            if peer.state != PeerState::OutOfReach {
+                secrets.departed.insert(peer.entry.announcement.node_id);
+            }
         }
         for (network, _) in secrets.networks.clone() {
             for peer in list(client, node, &network).await? {
@@ -150,10 +158,10 @@ impl Secrets {
     }
 
     /// Counts the nodes that were live `before` as live, although their network may have been left,
-    /// unless they were `lost` since.
-    pub(crate) fn expecting(mut self, before: Option<&Self>, lost: &BTreeSet<PublicKey>) -> Self {
+    /// unless they have departed since.
+    pub(crate) fn expecting(mut self, before: Option<&Self>) -> Self {
         let members = before.iter().flat_map(|it| &it.members);
-        for (id, old) in members.filter(|(id, it)| it.is_live() && !lost.contains(*id)) {
+        for (id, old) in members.filter(|(id, it)| it.is_live() && !self.departed.contains(*id)) {
             self.members.entry(*id).or_insert_with(|| old.clone()).networks.extend(&old.networks);
         }
         self

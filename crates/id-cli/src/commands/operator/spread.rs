@@ -1,17 +1,17 @@
 //! Waits for a new secret to reach the other nodes, and reports the ones that lack it.
 
-use std::{collections::BTreeSet, io::stderr, time::Duration};
+use std::{io::stderr, time::Duration};
 
 use anyhow::Result;
 use id_client::{
     Session,
-    id_proto::{PeerState, iroh_base::PublicKey, roster::Unfinished},
+    id_proto::{iroh_base::PublicKey, roster::Unfinished},
 };
 use id_node::terminal::takes_escapes;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{GRACE, Operator, POLL_INTERVAL, Secrets, only};
+use super::{GRACE, Operator, POLL_INTERVAL, Secrets};
 use crate::{exit::Exit, stderr as messages};
 
 /// The time between polls for each node with the secret, in a large network. Origin: verifying their
@@ -62,12 +62,12 @@ impl Operator {
     /// last response.
     async fn follow(&self, before: Option<&Secrets>) -> Option<Secrets> {
         let (deadline, bar) = (self.changed_at + self.timeout, progress_bar());
-        let (mut last, mut lost, mut session) = (None, BTreeSet::new(), None);
+        let (mut last, mut session) = (None, None);
         loop {
             let started_at = Instant::now();
             // The change is made, but may keep the node too busy to respond.
             if let Ok(Some(secrets)) = timeout_at(deadline + GRACE, self.poll(&mut session)).await {
-                let secrets = last.insert(secrets.expecting(before, &lost));
+                let secrets = last.insert(secrets.expecting(before));
                 let (n, n_lacking) = (secrets.n_holders(), secrets.lacking().len());
                 if n_lacking == 0 {
                     break;
@@ -77,11 +77,6 @@ impl Operator {
             }
             if started_at >= deadline || Instant::now() >= deadline + GRACE {
                 break;
-            }
-            if let Some((before, session)) = before.zip(session.as_ref())
-                && let Ok(Some(now)) = timeout_at(deadline, self.lost_in(before, session)).await
-            {
-                lost = now;
             }
             let interval = INTERVAL_PER_HOLDER * last.as_ref().map_or(0, Secrets::n_holders) as u32;
             // A slow node needs its time for the change itself.
@@ -99,15 +94,6 @@ impl Operator {
             None => self.client.connect(self.node.clone()).await.ok()?,
         };
         self.ask_over(&session).await.ok().inspect(|_| *kept = Some(session))
-    }
-
-    /// Returns the nodes that are lost in the network of the old secret, unless the local node has
-    /// left it. Only that network can tell a crashed node from a slow one.
-    async fn lost_in(&self, before: &Secrets, session: &Session) -> Option<BTreeSet<PublicKey>> {
-        let client = self.client.clone().with_network(only(before.newest()));
-        let states = client.over(session).states().await.ok()?;
-        let lost = states.into_iter().filter(|it| it.state == PeerState::Lost);
-        Some(lost.map(|it| it.entry.announcement.node_id).collect())
     }
 }
 
