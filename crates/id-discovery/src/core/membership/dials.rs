@@ -150,7 +150,7 @@ impl Membership {
         let entry = self.entry(&peer).filter(|_| !self.is_isolated());
         match reason {
             DialReason::Challenged => entry.filter(|_| self.challenges.awaits(&peer)),
-            DialReason::Stale => entry.filter(|it| it.is_stale(now)),
+            DialReason::Stale => entry.filter(|it| self.is_stale(it, now)),
             // Without a dialable address it would take a lookup: too costly for a mere claim.
             DialReason::Unverified => {
                 entry.filter(|it| !self.dialable(&it.announcement).is_empty())

@@ -270,7 +270,7 @@ impl Membership {
                 self.healer.note_dial(peer, dialled);
                 self.out.stats.probes_failed += u64::from(dial.is_probe());
                 // An isolated node removes no peer, since the fault is probably its own.
-                let is_stale = self.table.get(&peer).is_some_and(|entry| entry.is_stale(now.mono));
+                let is_stale = self.table.get(&peer).is_some_and(|it| self.is_stale(it, now.mono));
                 if is_stale
                     && !self.is_isolated()
                     && dial.is_probe()
@@ -345,7 +345,7 @@ impl Membership {
         self.suspicions.expire(now.mono);
         self.out.changed |=
             self.presence.expire(now.mono) | self.announcer.duplicates.expire(now.mono);
-        let stale = self.table.iter().filter(|entry| entry.is_stale(now.mono));
+        let stale = self.table.iter().filter(|it| self.is_stale(it, now.mono));
         for entry in stale.cloned().collect::<Vec<_>>() {
             self.queue_probe(&entry, DialReason::Stale, now.mono);
         }

@@ -20,7 +20,7 @@ use std::{
 use id_proto::{Network, NetworkTag, SignedLeave, iroh_base::PublicKey};
 
 use super::{
-    Entry, Membership, Now, Output, announce::jitter, neighbours::FEW_NEIGHBOURS,
+    Entry, Membership, Now, Output, Release, announce::jitter, neighbours::FEW_NEIGHBOURS,
     sync::digests::TableDigest,
 };
 use crate::core::{
@@ -169,6 +169,13 @@ impl Membership {
         self.topics_of(peer).into_iter().map(|tag| (tag, seq_in(tag))).collect()
     }
 
+    /// Returns whether a peer must respond to a probe to stay listed. One that cannot be challenged
+    /// shows that it lives only by announcements, and none arrives from a topic that was left.
+    pub(super) fn is_stale(&self, entry: &Entry, now: Duration) -> bool {
+        entry.is_stale(now)
+            || entry.release == Release::Announcing && self.topic(entry.tag()).is_none()
+    }
+
     /// Returns whether a present peer has announced itself in no better topic than this one.
     pub(crate) fn is_needed_by_a_peer(&self, tag: NetworkTag) -> bool {
         self.presence.reachable(&self.table).any(|it| it.tag() == tag)
@@ -242,6 +249,7 @@ impl Membership {
             .into_iter()
             .for_each(|peer| self.on_neighbour_down(tag, peer, now));
         self.topics.pop();
+        self.next_sweep = now.mono;
         self.syncs.digests.remove(&tag);
         self.announcer.order_by(&self.topics);
     }

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    GossipMessage, Network, NetworkTag, PeerState, SignedSuspicion, Suspicion, iroh_base::PublicKey,
+    GossipMessage, Network, NetworkTag, PeerState, SignedAnnouncement, SignedSuspicion, Suspicion,
+    iroh_base::PublicKey,
 };
 use rand::{SeedableRng, rngs::StdRng};
 
@@ -185,6 +186,21 @@ fn removed_secret_is_served_briefly() {
     office.announce(0, "new");
     office.run_for(secs(11));
     assert!(office.n_topics() == 1 && office.has_sent_leave());
+}
+
+#[test]
+fn peer_that_cannot_be_challenged_is_probed_once_its_topic_is_left() {
+    let mut office = Office::new(2);
+    let first_release = &mut office.members[1];
+    let (peer, draft) = (first_release.id(), first_release.draft(office.world.now));
+    let announcement = SignedAnnouncement::sign(draft, &first_release.key).unwrap();
+    office.deliver("old", &GossipMessage::announce(&announcement));
+    office.replace("new", false);
+    office.announce(0, "new");
+    office.run_for(secs(9));
+    assert!(office.view().entry(&peer).is_some());
+    office.run_for(secs(3));
+    assert_eq!(office.view().absent(&peer).map(|it| it.state), Some(PeerState::Lost));
 }
 
 #[test]
