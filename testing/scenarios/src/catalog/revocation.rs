@@ -161,8 +161,20 @@ pub(super) fn interrupted(world: &mut World) -> Result<Finding> {
     ensure!(!can_fetch(world, 3)?, "the revoked machine fetches a file with the old secret");
     let [status, error] = world.expect(1, &["secret", "status"], 3)?;
     ensure!(!status.contains("shut out") && error.contains("unfinished"), "{status}\n{error}");
-    await_one_network(world, &[1, 2], &[3])?;
+    await_without_laggard(world)?;
     Ok(Finding::count(0))
+}
+
+/// Checks that the status names host 4 for as long as it runs without the new secret. Then stops it,
+/// since the members would keep the old topic for five minutes, and waits for the change to end.
+fn await_without_laggard(world: &mut World) -> Result<()> {
+    until("the status names only the member that lags", || {
+        let [status, _] = world.expect(1, &["secret", "status"], 3)?;
+        let lacking: Vec<_> = status.lines().filter(|it| it.contains("lacks the newest")).collect();
+        Ok(matches!(lacking[..], [line] if line.contains("n04")) && status.contains("shut out"))
+    })?;
+    world.stop(&[4])?;
+    await_one_network(world, &[1, 2], &[3, 4])
 }
 
 /// Each side of a partition revokes a machine of the other.
@@ -293,12 +305,14 @@ pub(super) fn restored(world: &mut World, kind: Kind) -> Result<Finding> {
 pub(super) fn stranded(world: &mut World) -> Result<Finding> {
     shared_secret_office(world, 3)?;
     let config = world.configure(4, "")?.display().to_string();
-    world.start(4, &[&PRIVATE[..], &["--config", &config]].concat())?;
+    let flags = [&PRIVATE[..], &["--config", &config]].concat();
+    world.start(4, &flags)?;
     await_agreement(world, &[1, 2, 3, 4])?;
     world.expect(2, &["secret", "add", "--timeout", "1"], 3)?;
     world.expect(2, &["secret", "use"], 1)?;
     world.expect(1, &["secret", "exclude", "n03", "--yes", "--timeout", "3"], 3)?;
-    await_one_network(world, &[1, 2], &[3, 4])?;
+    await_without_laggard(world)?;
+    world.start(4, &flags)?;
     let operator = operators(world, 1)?.join(",");
     world.configure(4, &format!("secret-operator = \"{operator}\""))?;
     world.reload(4)?;
