@@ -39,7 +39,7 @@ mod topics;
 mod topology;
 pub(crate) mod view;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
 use id_proto::{
@@ -103,6 +103,8 @@ pub struct Membership {
     /// The access list of the topic that admits the most peers.
     access: Arc<AccessList>,
     names: ReservedNames,
+    /// The listed peers that have announced a name without an owner. Only they can conflict with a new member.
+    unreserved: BTreeSet<PublicKey>,
     policy: Arc<AddressPolicy>,
     /// The relays that the local endpoint may use.
     relays: Vec<RelayUrl>,
@@ -155,6 +157,7 @@ impl Membership {
             me,
             access: access.clone(),
             names: ReservedNames::default(),
+            unreserved: BTreeSet::new(),
             policy: Arc::new(config.address_policy.clone()),
             relays: Vec::new(),
             announcer: Announcer::new(key, &config, facts, seq_floor, now, &mut out),
@@ -399,6 +402,7 @@ impl Membership {
         self.suspicions.on_removed(peer);
         self.challenges.on_removed(&peer);
         self.tags.remove(&peer);
+        self.unreserved.remove(&peer);
         self.out.changed = true;
         self.out.stats.count_removal(why);
         self.out.push(Effect::Forgotten { peer, reason: why.into() });

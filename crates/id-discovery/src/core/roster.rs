@@ -5,11 +5,13 @@
 //! count, [`state`] derives the members from them, and [`retention`] bounds the set.
 
 mod admissions;
+mod append;
 mod authority;
 mod changes;
 mod closure;
 mod leases;
 mod names;
+mod reserved;
 mod retention;
 mod revocation;
 mod shelf;
@@ -27,11 +29,10 @@ use id_proto::{
     roster::{BucketDigests, Digest, RecordAction, RecordHash, RosterId, SignedRecord, Summary},
 };
 
+use self::{admissions::Steps, shelf::Shelf, state::State};
 pub(crate) use self::{
-    changes::JoinRefusal,
-    closure::Currency,
-    leases::invitation_in,
-    names::{ReservedNames, with_id},
+    changes::JoinRefusal, closure::Currency, leases::invitation_in, names::with_id,
+    reserved::ReservedNames,
 };
 pub use self::{
     changes::RosterRefusal,
@@ -39,7 +40,6 @@ pub use self::{
     names::name_key,
     state::{Former, Invite, InviteState, Member, Removal},
 };
-use self::{shelf::Shelf, state::State};
 
 /// The records of a roster by hash.
 type Records = BTreeMap<RecordHash, SignedRecord>;
@@ -53,11 +53,14 @@ struct Inner {
     origin: Origin,
     /// Includes the founding record.
     records: Records,
+    /// The length of all records, in bytes.
+    size: usize,
     digest: Digest,
     state: State,
     shelf: Shelf,
     /// The Unix times at which an evaluation would give the same records.
     stable: Range<u64>,
+    steps: Steps,
 }
 
 /// The content of the founding record.
@@ -122,39 +125,16 @@ impl Roster {
         }
         let digest = Summary::digest_records(records.keys());
         let stable = state::overlap(&state.valid, &shelf.stable_around(now));
-        Self(Arc::new(Inner { origin, records, digest, state, shelf, stable }))
+        let (size, steps) = (size_of_all(&records), Steps::default());
+        Self(Arc::new(Inner { origin, records, size, digest, state, shelf, stable, steps }))
     }
 
     /// Adds records that are signed for this roster. Returns whether it changed.
     pub(crate) fn merge(&mut self, records: Vec<SignedRecord>, now: u64) -> bool {
         let is_new = |it: &SignedRecord| !self.0.records.contains_key(&it.hash());
         let new: Records = records.into_iter().filter(is_new).map(|it| (it.hash(), it)).collect();
-        if new.is_empty() {
-            return false;
-        }
-        let Some(extended) = self.with_newcomers(&new, now) else {
-            return self.rebuild(new, self.0.shelf.clone(), now);
-        };
-        *self = extended;
-        true
-    }
-
-    /// Returns the result of [`Self::rebuild`] without evaluating the old records again, if all `new`
-    /// ones are joins of [newcomers](State::add_newcomer). Nearly all are while a fleet starts.
-    fn with_newcomers(&self, new: &Records, now: u64) -> Option<Self> {
-        let Inner { state, stable, .. } = &*self.0;
-        if !stable.contains(&now) || !new.values().all(|it| state.is_newcomer(it)) {
-            return None;
-        }
-        let mut inner = Inner::clone(&self.0);
-        for (hash, record) in new {
-            inner.state = inner.state.add_newcomer(record)?;
-            inner.records.insert(*hash, record.clone());
-        }
-        inner.digest = Summary::digest_records(inner.records.keys());
-        inner.stable = state::overlap(stable, &inner.state.valid);
-        // Otherwise the retention may drop a record.
-        Some(Self(Arc::new(inner))).filter(|it| it.0.stable.contains(&now) && !it.is_full())
+        !new.is_empty()
+            && (self.append(&new, now).is_some() || self.rebuild(new, self.0.shelf.clone(), now))
     }
 
     /// Drops expired records, and restores the records that a wrong clock had dropped.
@@ -175,7 +155,9 @@ impl Roster {
         records.extend(shelf.take_valid(now).into_iter().map(|it| (it.hash(), it)));
         let was_held = |hash: &RecordHash| !arrived.contains(hash);
         let new = Self::evaluate(self.0.origin.clone(), records, shelf, was_held, now);
-        std::mem::replace(self, new).digest() != self.digest()
+        let old = std::mem::replace(self, new);
+        self.record_step_from(&old);
+        old.digest() != self.digest()
     }
 
     /// Returns the roster's id.
@@ -212,7 +194,7 @@ impl Roster {
 
     /// Returns the size of all records, in bytes.
     pub fn size(&self) -> usize {
-        self.records().map(|it| it.bytes().len()).sum()
+        self.0.size
     }
 
     /// Returns the digests for a `Sync` request.
@@ -322,6 +304,10 @@ impl Roster {
         let operator = if key == signer { founder } else { key };
         self.operators().contains(operator) && !self.revoked().contains(key)
     }
+}
+
+fn size_of_all(records: &Records) -> usize {
+    records.values().map(|it| it.bytes().len()).sum()
 }
 
 #[cfg(test)]

@@ -89,8 +89,8 @@ pub(crate) enum UpdateKind {
 #[derive(Debug, Default)]
 pub(crate) struct RosterLinks {
     links: BTreeMap<PublicKey, Link>,
-    /// The state at the last change.
-    own: Option<(Summary, Option<Roster>)>,
+    /// The summary and the number of records at the last change.
+    own: Option<(Summary, u32)>,
     changed_at: Duration,
     /// The states before that, the newest first. A neighbour in one of them has nothing new.
     former: VecDeque<Summary>,
@@ -172,7 +172,7 @@ impl RosterLinks {
         queue: &mut SyncQueue,
         now: Duration,
     ) {
-        self.own.get_or_insert_with(|| (secrets.summary(), secrets.roster().cloned()));
+        self.own.get_or_insert_with(|| (secrets.summary(), n_records(secrets.roster())));
         self.links.retain(|peer, _| all.binary_search(peer).is_ok());
         let has_state = secrets.roster().is_some() || secrets.keyring().is_some();
         for peer in all {
@@ -220,13 +220,12 @@ impl RosterLinks {
         (now, unix): (Duration, u64),
     ) {
         let own = secrets.summary();
-        let before = self.own.replace((own, secrets.roster().cloned()));
-        let admissions = before.as_ref().and_then(|(summary, roster)| {
-            let admissions = secrets.roster()?.admissions_since(roster.as_ref()?);
-            admissions.filter(|_| summary.keyrings == own.keyrings)
-        });
+        let before = self.own.replace((own, n_records(secrets.roster()))).map(|it| it.0);
+        let admissions = before
+            .filter(|it| (it.roster, it.keyrings) == (own.roster, own.keyrings))
+            .and_then(|it| secrets.roster()?.admissions_since(it.records));
         self.former.truncate(MAX_FORMER - 1);
-        before.into_iter().for_each(|(summary, _)| self.former.push_front(summary));
+        before.into_iter().for_each(|summary| self.former.push_front(summary));
         self.changed_at = now;
         let admission_time = ADMISSION_TIME * self.slowdown();
         for (peer, link) in &mut self.links {
@@ -328,7 +327,7 @@ impl RosterLinks {
     }
 
     fn n_own_records(&self) -> u32 {
-        n_records(self.own.as_ref().and_then(|(_, roster)| roster.as_ref()))
+        self.own.map_or(0, |(_, n_records)| n_records)
     }
 
     fn slowdown(&self) -> u32 {
@@ -348,11 +347,11 @@ impl RosterLinks {
     }
 
     fn repair_due(&self, link: &Link) -> Option<Duration> {
-        let (difference, (_, roster)) = link.difference.as_ref().zip(self.own.as_ref())?;
+        let (difference, (_, n_own)) = link.difference.as_ref().zip(self.own)?;
         // One pull usually removes the differences to all neighbours.
         let since = difference.since.max(self.repaired_at);
         let quiet_since = difference.updated_at.max(self.changed_at).max(since);
-        let due = match difference.n_records > n_records(roster.as_ref()) {
+        let due = match difference.n_records > n_own {
             true => since.max(self.changed_at) + LAG_GAPS * self.batch_rate().gap,
             false => quiet_since + QUIET * self.slowdown(),
         };

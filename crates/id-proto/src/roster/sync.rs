@@ -45,7 +45,9 @@ pub struct Summary {
 impl Summary {
     /// Returns the digest of record hashes, which must be sorted.
     pub fn digest_records<'a>(hashes: impl IntoIterator<Item = &'a RecordHash>) -> Digest {
-        digest(hashes.into_iter().map(|hash| &hash[..]))
+        // BLAKE3 hashes the chunks of one long input in parallel.
+        let hashes: Vec<RecordHash> = hashes.into_iter().copied().collect();
+        digest([hashes.as_flattened()])
     }
 
     /// Returns the digest of the signatures of `keyrings`.

@@ -16,6 +16,7 @@ mod forgeries;
 mod import;
 mod leave;
 mod missed_leaves;
+mod names;
 mod partition_healer;
 mod random;
 mod recalls;

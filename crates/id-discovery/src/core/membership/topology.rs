@@ -189,13 +189,26 @@ impl Membership {
 
     /// Removes the peers that announce a name which the roster reserves for another.
     pub(crate) fn reserve_names(&mut self, names: ReservedNames, now: Now) {
-        let entries = self.table.iter().map(|entry| &entry.announcement);
-        let new = names.since(&self.names);
-        let impostors = entries.filter(|it| !new.permits(&it.node_id, it.name.as_deref()));
-        let impostors: Vec<_> = impostors.map(|it| it.node_id).collect();
-        impostors.into_iter().for_each(|peer| self.remove(peer, Removal::Denied, now));
+        let unreserved = std::mem::take(&mut self.unreserved);
+        let affected: Vec<_> = match names.extends(&self.names) {
+            true => unreserved.iter().filter_map(|peer| self.table.get(peer)).cloned().collect(),
+            false => self.table.iter().cloned().collect(),
+        };
         self.presence.members = names.clone();
         self.names = names;
+        for entry in affected {
+            match self.names.permits(&entry.node_id(), entry.announcement.name.as_deref()) {
+                true => self.note_name(&entry),
+                false => self.remove(entry.node_id(), Removal::Denied, now),
+            }
+        }
+    }
+
+    /// Remembers a listed peer whose name the roster may yet reserve for another node.
+    pub(super) fn note_name(&mut self, entry: &Entry) {
+        if entry.announcement.name.as_ref().is_some_and(|it| self.names.may_be_added(it)) {
+            self.unreserved.insert(entry.node_id());
+        }
     }
 
     /// Removes an entry if only a denied peer vouches for it.

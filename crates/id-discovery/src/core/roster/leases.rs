@@ -7,7 +7,7 @@ use id_proto::{
     roster::{RecordAction, SignedRecord},
 };
 
-use super::{Invite, InviteState, Roster};
+use super::{Invite, InviteState, Roster, state::State};
 
 /// The expiry of an invitation in use is announced for the last quarter of its validity, and for at
 /// most this many seconds. Origin: a holiday of two weeks.
@@ -61,17 +61,14 @@ impl Roster {
 
     /// Returns the joins of `node` by reusable invitations, the newest first, and then its dropped ones.
     pub(crate) fn leases_of(&self, node: &PublicKey) -> Vec<&SignedRecord> {
-        let used: Vec<_> = self.reusable().filter(|(_, it)| it.users.contains(node)).collect();
-        // This runs for each change of the roster. Keys compare in constant time, which is slow.
-        let is_held = |record: &&SignedRecord| {
-            record.author.as_bytes() == node.as_bytes()
-                && used.iter().any(|(key, _)| invitation_in(&record.action) == Some(**key))
-        };
-        let records = (!used.is_empty()).then(|| self.records()).into_iter().flatten();
-        let mut held: Vec<_> = records.filter(is_held).collect();
-        let mut dropped: Vec<_> = self.shelved().filter(|it| it.author == *node).collect();
+        let State { reusable, leases, .. } = &self.0.state;
+        let mut held: Vec<_> =
+            reusable.iter().filter_map(|key| leases.get(&(*node, *key))).collect();
+        // Keys compare in constant time, which is slow.
+        let mut dropped: Vec<_> =
+            self.shelved().filter(|it| it.author.as_bytes() == node.as_bytes()).collect();
         dropped.retain(|it| invitation_in(&it.action).is_some());
-        held.sort_by_key(|it| Reverse(it.time));
+        held.sort_by_key(|it| (Reverse(it.time), it.hash()));
         dropped.sort_by_key(|it| Reverse(it.time));
         [held, dropped].concat()
     }

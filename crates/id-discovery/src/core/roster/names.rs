@@ -1,10 +1,6 @@
 //! Assigns each name to at most one member.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use id_proto::{iroh_base::PublicKey, limits::MAX_NAME_LEN};
 
@@ -19,49 +15,6 @@ pub fn name_key(name: &str) -> String {
     name.trim().trim_end_matches('.').to_lowercase()
 }
 
-/// The owner of each reserved name, and the members that never expire. Cheap to clone.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ReservedNames {
-    owners: Arc<BTreeMap<Arc<str>, PublicKey>>,
-    permanent: Arc<BTreeSet<PublicKey>>,
-}
-
-impl ReservedNames {
-    pub(super) fn with_permanent(self, permanent: BTreeSet<PublicKey>) -> Self {
-        Self { permanent: Arc::new(permanent), ..self }
-    }
-
-    pub(crate) fn is_permanent(&self, node: &PublicKey) -> bool {
-        self.permanent.contains(node)
-    }
-
-    pub(crate) fn owner(&self, name: &str) -> Option<&PublicKey> {
-        (!self.owners.is_empty()).then(|| self.owners.get(name_key(name).as_str())).flatten()
-    }
-
-    /// Reserves `name` for `node`, unless another node has it. Returns whether `node` has it now.
-    pub(super) fn reserve(&mut self, name: &str, node: PublicKey) -> bool {
-        *Arc::make_mut(&mut self.owners).entry(name_key(name).into()).or_insert(node) == node
-    }
-
-    /// Returns the reservations that `earlier` lacks.
-    pub(crate) fn since(&self, earlier: &Self) -> Self {
-        let mut earlier = earlier.owners.iter().peekable();
-        // Both maps are sorted. Keys compare in constant time, which is slow.
-        let new = self.owners.iter().filter(|(name, owner)| {
-            while earlier.next_if(|it| it.0 < name).is_some() {}
-            earlier.next_if(|it| it.0 == *name).is_none_or(|it| it.1.as_bytes() != owner.as_bytes())
-        });
-        let owners = new.map(|(name, owner)| (name.clone(), *owner)).collect();
-        Self { owners: Arc::new(owners), ..Self::default() }
-    }
-
-    /// Returns whether `node` may announce `name`.
-    pub(crate) fn permits(&self, node: &PublicKey, name: Option<&str>) -> bool {
-        name.and_then(|name| self.owner(name)).is_none_or(|owner| owner == node)
-    }
-}
-
 /// A member's claim to a name. The smallest claim wins.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Claim {
@@ -74,16 +27,14 @@ pub(super) struct Claim {
 }
 
 /// Returns the name of each node. The loser of a conflict gets its id appended.
-pub(super) fn assign(mut claims: Vec<Claim>) -> (Vec<(PublicKey, String)>, ReservedNames) {
+pub(super) fn assign(mut claims: Vec<Claim>) -> Vec<(PublicKey, String)> {
     claims.sort();
     let mut owners = BTreeMap::new();
-    let mut take =
-        |claim: &Claim| *owners.entry(name_key(&claim.name).into()).or_insert(claim.node);
+    let mut take = |claim: &Claim| *owners.entry(name_key(&claim.name)).or_insert(claim.node);
     let (mut won, lost): (Vec<_>, Vec<_>) = claims.into_iter().partition(|it| take(it) == it.node);
     let renamed = lost.into_iter().map(|it| Claim { name: with_id(&it.name, &it.node), ..it });
     won.extend(renamed.filter(|it| take(it) == it.node));
-    let names = ReservedNames { owners: Arc::new(owners), ..ReservedNames::default() };
-    (won.into_iter().map(|it| (it.node, it.name)).collect(), names)
+    won.into_iter().map(|it| (it.node, it.name)).collect()
 }
 
 /// Appends the start of `node` to `name`, which is shortened to fit.

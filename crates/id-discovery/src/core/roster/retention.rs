@@ -12,7 +12,7 @@ use id_proto::{
     roster::{RecordAction, RecordHash, SignedRecord},
 };
 
-use super::{Origin, Records, state::State};
+use super::{Origin, Records, size_of_all, state::State};
 
 /// Records expire at multiples of this many seconds, so that nodes whose clocks differ rarely hold
 /// different ones. Origin: twelve times the tolerated clock skew.
@@ -109,7 +109,7 @@ pub(super) fn is_void(record: &SignedRecord, state: &State) -> bool {
 /// Keeps the most important records that fit into `max_len` bytes, so that no flood displaces the
 /// records of a more senior operator, and no joins displace an operator's.
 pub(super) fn truncate(records: &mut Records, state: &State, max_len: usize) {
-    if records.values().map(|it| it.bytes().len()).sum::<usize>() <= max_len {
+    if size_of_all(records) <= max_len {
         return;
     }
     let mut ranked: Vec<_> = records.values().cloned().collect();

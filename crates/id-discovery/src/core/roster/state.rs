@@ -14,7 +14,8 @@ use id_proto::{
 use super::{
     Origin, Records,
     authority::Authority,
-    names::{self, Claim, ReservedNames},
+    names::{self, Claim},
+    reserved::ReservedNames,
     retention,
 };
 
@@ -158,8 +159,8 @@ pub(super) struct State {
     pub(super) former: BTreeMap<PublicKey, Former>,
     pub(super) invitations: BTreeMap<PublicKey, Invite>,
     pub(super) revoked: BTreeSet<PublicKey>,
-    /// The keys of the revocations that do not count.
-    void_revocations: BTreeSet<PublicKey>,
+    /// The keys of the revocations that do not count, and of the closures of unknown invitations.
+    pub(super) contested: BTreeSet<[u8; 32]>,
     pub(super) disputed: BTreeMap<PublicKey, SignedRecord>,
     pub(super) names: ReservedNames,
     /// The single-use invitations of the members that an operator has renamed or confirmed since.
@@ -173,7 +174,11 @@ pub(super) struct State {
     pub(super) held_names: BTreeMap<PublicKey, u64>,
     pub(super) exclusions: BTreeSet<PublicKey>,
     /// The keys of the reusable invitations.
-    pub(super) reusable: Vec<PublicKey>,
+    pub(super) reusable: BTreeSet<PublicKey>,
+    /// The keys of the single-use invitations without a user.
+    pub(super) unused: BTreeSet<PublicKey>,
+    /// The newest join of each node by each reusable invitation, under the node's id and the invitation's key.
+    pub(super) leases: BTreeMap<(PublicKey, PublicKey), SignedRecord>,
     /// The Unix times at which no record has to be dropped.
     pub(super) valid: Range<u64>,
 }
@@ -186,7 +191,7 @@ impl State {
             former: BTreeMap::new(),
             invitations: BTreeMap::new(),
             revoked: BTreeSet::new(),
-            void_revocations: BTreeSet::new(),
+            contested: BTreeSet::new(),
             disputed: BTreeMap::new(),
             names: ReservedNames::default(),
             first_invitations: BTreeMap::new(),
@@ -194,7 +199,9 @@ impl State {
             hex_named: BTreeSet::new(),
             held_names: BTreeMap::new(),
             exclusions: BTreeSet::new(),
-            reusable: Vec::new(),
+            reusable: BTreeSet::new(),
+            unused: BTreeSet::new(),
+            leases: BTreeMap::new(),
             valid: 0..u64::MAX,
         };
         // The sort is stable, so hashes break ties.
@@ -202,6 +209,9 @@ impl State {
         by_time.sort_by_key(|it| it.time);
         by_time.iter().for_each(|it| state.add_invitation(it));
         by_time.iter().for_each(|it| state.add_revocation_or_use(it));
+        for key in state.invitations.keys().copied().collect::<Vec<_>>() {
+            state.index_invitation(&key);
+        }
         let mut self_named = BTreeSet::new();
         self_named.extend(by_time.iter().filter_map(|it| state.add_invited(it)));
         for record in &by_time {
@@ -210,48 +220,26 @@ impl State {
         state.add_operators(records[&origin.id.0].time);
         state.remove_revoked();
         state.assign_names(&self_named);
-        state.find_held_names(&self_named);
-        state.hex_named =
-            self_named.into_iter().filter(|it| state.ids_like(it).is_some()).collect();
+        state.review_chosen_names(self_named);
         by_time.iter().for_each(|it| state.add_dispute(it));
         state.exclusions = state.exclusions();
-        let reusable = state.invitations.iter().filter(|(_, it)| it.lease_secs.is_some());
-        state.reusable = reusable.map(|(key, _)| *key).collect();
         let valid = by_time.iter().filter_map(|it| retention::validity(it, &state));
         state.valid = valid.fold(0..u64::MAX, |all, it| overlap(&all, &it));
         state
     }
 
-    /// Returns whether `record` is the join of a node that no record admits or revokes, by a reusable
-    /// invitation that already has users.
-    pub(super) fn is_newcomer(&self, record: &SignedRecord) -> bool {
-        let RecordAction::Join { voucher, .. } = &record.action else { return false };
-        let (node, invite) = (&record.author, self.invitations.get(&voucher.invitation()));
-        invite.is_some_and(|it| it.lease_secs.is_some() && !it.users.is_empty())
-            && !self.members.contains_key(node)
-            && !self.former.contains_key(node)
-            && !self.revoked.contains(node)
-            && !self.void_revocations.contains(node)
-    }
-
-    /// Applies the steps of [`Self::of`] to one more join. Returns `None` unless it admits a
-    /// [newcomer](Self::is_newcomer) under a free name, for only then is its order irrelevant.
-    pub(super) fn add_newcomer(mut self, record: &SignedRecord) -> Option<Self> {
-        if !self.is_newcomer(record) {
-            return None;
+    /// Lists a known invitation as reusable or unused.
+    pub(super) fn index_invitation(&mut self, key: &PublicKey) {
+        let invite = &self.invitations[key];
+        if invite.lease_secs.is_some() {
+            self.reusable.insert(*key);
+        } else if invite.users.is_empty() {
+            self.unused.insert(*key);
         }
-        self.add_revocation_or_use(record);
-        let node = self.add_invited(record)?;
-        if self.members[&node].name.as_ref().is_some_and(|name| !self.names.reserve(name, node)) {
-            return None;
-        }
-        self.find_held_names(&[node].into());
-        self.valid = overlap(&self.valid, &retention::validity(record, &self)?);
-        Some(self)
     }
 
     /// Records an invitation. The first record of a key that counts defines it.
-    fn add_invitation(&mut self, record: &SignedRecord) {
+    pub(super) fn add_invitation(&mut self, record: &SignedRecord) {
         let RecordAction::Invite { key, name, expires, lease_secs } = &record.action else {
             return;
         };
@@ -273,7 +261,7 @@ impl State {
         }
     }
 
-    fn add_revocation_or_use(&mut self, record: &SignedRecord) {
+    pub(super) fn add_revocation_or_use(&mut self, record: &SignedRecord) {
         match &record.action {
             RecordAction::Revoke { key, kept } if self.authority.counts(record) => {
                 self.revoked.insert(*key);
@@ -281,16 +269,19 @@ impl State {
                     invite.kept.get_or_insert_default().extend(kept);
                 }
                 for closing in kept.iter().filter(|_| *key == *CLOSING) {
-                    self.invitations
-                        .get_mut(closing)
-                        .into_iter()
-                        .for_each(|it| it.is_closing = true);
+                    match self.invitations.get_mut(closing) {
+                        Some(invite) => invite.is_closing = true,
+                        None => _ = self.contested.insert(*closing),
+                    }
                 }
             }
-            RecordAction::Revoke { key, .. } => _ = self.void_revocations.insert(*key),
+            RecordAction::Revoke { key, .. } => _ = self.contested.insert(*key.as_bytes()),
             RecordAction::Join { voucher, .. } => {
                 if let Some(invite) = self.invitations.get_mut(&voucher.invitation()) {
                     invite.users.insert(record.author);
+                    if invite.lease_secs.is_some() {
+                        self.leases.insert((record.author, voucher.invitation()), record.clone());
+                    }
                 }
             }
             _ => {}
@@ -298,7 +289,7 @@ impl State {
     }
 
     /// Admits the author of a join. Returns it if no operator chose its name.
-    fn add_invited(&mut self, record: &SignedRecord) -> Option<PublicKey> {
+    pub(super) fn add_invited(&mut self, record: &SignedRecord) -> Option<PublicKey> {
         let RecordAction::Join { voucher, name } = &record.action else { return None };
         let (node, key) = (record.author, voucher.invitation());
         let invite = self.invitations.get(&key)?;
@@ -361,25 +352,26 @@ impl State {
             let is_self_chosen = self_named.contains(node);
             Some(Claim { is_self_chosen, time: it.since, node: *node, name: it.name.take()? })
         });
-        let (assigned, names) = names::assign(claims.collect());
+        let assigned = names::assign(claims.collect());
         for (node, name) in assigned {
             self.members.entry(node).and_modify(|it| it.name = Some(name));
         }
-        let permanent = self.members.iter().filter(|(_, it)| it.expires.is_none());
-        self.names = names.with_permanent(permanent.map(|(node, _)| *node).collect());
+        self.names = ReservedNames::of(&self.members);
     }
 
-    fn find_held_names(&mut self, self_named: &BTreeSet<PublicKey>) {
-        let is_unused = |it: &&Invite| it.state(it.expires) == InviteState::Open;
-        let unused =
-            self.invitations.values().filter(|it| it.lease_secs.is_none()).filter(is_unused);
-        for invite in unused {
+    /// Finds the members in `self_named` whose name belongs to an open invitation, or reads as an id.
+    pub(super) fn review_chosen_names(&mut self, self_named: BTreeSet<PublicKey>) {
+        let unused = self.unused.iter().map(|key| &self.invitations[key]);
+        for invite in unused.filter(|it| it.state(it.expires) == InviteState::Open) {
             let owner = invite.name.as_deref().and_then(|name| self.names.owner(name));
             if let Some(node) = owner.filter(|it| self_named.contains(*it)) {
                 let until = self.held_names.entry(*node).or_default();
                 *until = invite.expires.max(*until);
             }
         }
+        let hex_named: Vec<_> =
+            self_named.into_iter().filter(|it| self.ids_like(it).is_some()).collect();
+        self.hex_named.extend(hex_named);
     }
 
     /// Returns the ids that start with a member's name.

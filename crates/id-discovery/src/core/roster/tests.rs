@@ -1,5 +1,5 @@
 mod age;
-mod newcomers;
+mod append;
 
 use id_proto::roster::{RosterChange, Voucher};
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};

@@ -42,6 +42,7 @@ impl Membership {
             self.topic_mut(entry.tag()).map(|it| it.copies.remove(&peer));
             self.topic_mut(old.tag()).map(|it| it.copies.insert(peer, old));
         }
+        self.note_name(&entry);
         self.table.insert(entry);
     }
 
