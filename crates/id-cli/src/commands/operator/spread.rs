@@ -1,6 +1,6 @@
 //! Waits for a new secret to reach the other nodes, and reports the ones that lack it.
 
-use std::{io::stderr, time::Duration};
+use std::io::stderr;
 
 use anyhow::Result;
 use id_client::{
@@ -13,10 +13,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{GRACE, Operator, POLL_INTERVAL, Secrets};
 use crate::{exit::Exit, stderr as messages};
-
-/// The time between polls for each node with the secret, in a large network. Origin: verifying their
-/// announcements then takes 3 % of a core.
-const INTERVAL_PER_HOLDER: Duration = Duration::from_millis(5);
 
 const BAR: &str = "{pos} of {len} nodes have the new secret";
 
@@ -78,9 +74,8 @@ impl Operator {
             if started_at >= deadline || Instant::now() >= deadline + GRACE {
                 break;
             }
-            let interval = INTERVAL_PER_HOLDER * last.as_ref().map_or(0, Secrets::n_holders) as u32;
             // A slow node needs its time for the change itself.
-            let interval = interval.max(POLL_INTERVAL).max(started_at.elapsed().min(GRACE));
+            let interval = POLL_INTERVAL.max(started_at.elapsed().min(GRACE));
             sleep_until(deadline.min(Instant::now() + interval)).await;
         }
         bar.finish_and_clear();
