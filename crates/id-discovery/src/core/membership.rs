@@ -368,7 +368,7 @@ impl Membership {
         Knowledge {
             is_private: self.is_private(),
             topics: self.topic_snapshots(),
-            strained_until: self.syncs.surge.strained_until(),
+
             suspicions: self.out.suspicions,
             presence: self.presence.snapshot(&self.table, suspects),
             tags: self.tags.snapshot(),

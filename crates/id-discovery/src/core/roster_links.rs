@@ -17,7 +17,7 @@ use std::{
 
 use id_proto::{
     iroh_base::PublicKey,
-    roster::{RecordAction, SignedRecord, Summary},
+    roster::{SignedRecord, Summary},
 };
 use serde::{Deserialize, Serialize};
 
@@ -32,19 +32,10 @@ const MAX_QUEUED: usize = 4 * MAX_RECORDS;
 const BATCH_BURST: u32 = 3;
 /// The gap between further batches grows by this much for each [`RECORDS_PER_GAP`], up to
 /// [`MAX_GAPS`] times. Origin: about the batches of the announcements in a surge. Each batch costs
-/// a packet on every link, and its receiver a copy and a save of the whole roster.
+/// a packet on every link.
 const BATCH_GAP: Duration = Duration::from_millis(500);
 const RECORDS_PER_GAP: u32 = 12;
 const MAX_GAPS: u32 = 4;
-/// On a node that is short of processor time, the gap and the waits below are multiplied by one for
-/// this many records, and by at most [`MAX_GAPS`]. Origin: 300 members on two cores.
-const RECORDS_PER_SLOWDOWN: u32 = 64;
-/// How long the end with the higher id holds a batch of a large roster back. Both ends usually get a
-/// record at about the same time, and would send it to each other. Origin: a continental round trip.
-const CROSSING_TIME: Duration = Duration::from_millis(100);
-/// How long an operator holds an invitation to a large roster back. A script uses it, or makes the
-/// next, at once. Origin: a joiner tries the operator for this long before it tries another member.
-const INVITATION_TIME: Duration = Duration::from_millis(500);
 
 /// The rate at which a neighbour's updates are verified. Origin: twice the highest rate of batches.
 const VERIFIED: Rate = Rate { burst: 8, gap: Duration::from_millis(250) };
@@ -75,6 +66,13 @@ pub(crate) struct RosterUpdate {
     pub(crate) records: Vec<Vec<u8>>,
 }
 
+impl RosterUpdate {
+    /// Returns whether the update may wait for a packet to share.
+    pub(crate) fn can_wait(&self) -> bool {
+        self.kind != UpdateKind::Partial && !self.records.is_empty()
+    }
+}
+
 /// What the receiver of an update should do. Append only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum UpdateKind {
@@ -95,7 +93,6 @@ pub(crate) struct RosterLinks {
     /// The states before that, the newest first. A neighbour in one of them has nothing new.
     former: VecDeque<Summary>,
     batches: Bucket,
-    is_strained: bool,
     /// When a difference last caused a pull.
     repaired_at: Duration,
 }
@@ -110,8 +107,6 @@ struct Link {
     /// The next update, and whether it bypasses the batches.
     owed: Option<UpdateKind>,
     is_urgent: bool,
-    /// When to send that update, once it is part of a batch.
-    send_at: Option<Duration>,
     records: Vec<SignedRecord>,
     /// The time of the last notice by request, which may be in the future.
     notice_at: Duration,
@@ -138,8 +133,7 @@ impl Link {
 
     /// Returns the kind and the records of each update that the neighbour is owed.
     fn take_owed(&mut self) -> Vec<(UpdateKind, Vec<Vec<u8>>)> {
-        let is_urgent = self.is_urgent;
-        (self.is_urgent, self.send_at) = (false, None);
+        let is_urgent = std::mem::take(&mut self.is_urgent);
         let Some(mut kind) = self.owed.take() else { return Vec::new() };
         let records = if self.is_listed { std::mem::take(&mut self.records) } else { Vec::new() };
         // A neighbour that catches up does not report it, so its last state would be pulled.
@@ -184,14 +178,6 @@ impl RosterLinks {
         }
     }
 
-    /// Records whether peers join while this node is short of processor time.
-    pub(crate) fn set_strained(&mut self, is_strained: bool) {
-        // At the shorter gap, the debt of the long ones would block many batches.
-        if std::mem::replace(&mut self.is_strained, is_strained) && !is_strained {
-            self.batches = Bucket::default();
-        }
-    }
-
     /// Returns whether `peer` is a neighbour that sends updates.
     pub(crate) fn has_updates_of(&self, peer: &PublicKey) -> bool {
         self.links.get(peer).is_some_and(|it| it.has_updates)
@@ -227,14 +213,14 @@ impl RosterLinks {
         self.former.truncate(MAX_FORMER - 1);
         before.into_iter().for_each(|summary| self.former.push_front(summary));
         self.changed_at = now;
-        let admission_time = ADMISSION_TIME * self.slowdown();
+
         for (peer, link) in &mut self.links {
             let is_source = Some(*peer) == source;
             link.greet(now);
             link.difference.take_if(|it| it.summary == own);
             link.is_listed = secrets.is_listed(peer, unix);
             // A newcomer often has its links before its admission has spread.
-            let is_new = link.greeted_at.is_some_and(|at| now < at + admission_time);
+            let is_new = link.greeted_at.is_some_and(|at| now < at + ADMISSION_TIME);
             match &admissions {
                 None => link.owe(UpdateKind::Partial, true),
                 Some(_) if is_source && link.reported == Some(own) => {}
@@ -303,7 +289,6 @@ impl RosterLinks {
         if theirs == own {
             link.records.clear();
             link.owed.take_if(|it| *it == UpdateKind::Complete && !link.is_urgent);
-            link.send_at.take_if(|_| link.owed.is_none());
         }
         let since = link.difference.take().map_or(now, |it| it.since);
         if theirs == own || self.former.contains(&theirs) {
@@ -330,20 +315,14 @@ impl RosterLinks {
         self.own.map_or(0, |(_, n_records)| n_records)
     }
 
-    fn slowdown(&self) -> u32 {
-        let factor = self.n_own_records() / RECORDS_PER_SLOWDOWN;
-        if self.is_strained { factor.clamp(1, MAX_GAPS) } else { 1 }
-    }
-
     fn batch_rate(&self) -> Rate {
         let gap = BATCH_GAP * (self.n_own_records() / RECORDS_PER_GAP).clamp(1, MAX_GAPS);
-        Rate { burst: BATCH_BURST, gap: gap * self.slowdown() }
+        Rate { burst: BATCH_BURST, gap }
     }
 
     fn update_due(&self, link: &Link) -> Option<Duration> {
         let batch_at = self.batches.next_in(self.batch_rate(), Duration::ZERO);
-        link.owed
-            .map(|_| if link.is_urgent { Duration::ZERO } else { link.send_at.unwrap_or(batch_at) })
+        link.owed.map(|_| if link.is_urgent { Duration::ZERO } else { batch_at })
     }
 
     fn repair_due(&self, link: &Link) -> Option<Duration> {
@@ -353,9 +332,9 @@ impl RosterLinks {
         let quiet_since = difference.updated_at.max(self.changed_at).max(since);
         let due = match difference.n_records > n_own {
             true => since.max(self.changed_at) + LAG_GAPS * self.batch_rate().gap,
-            false => quiet_since + QUIET * self.slowdown(),
+            false => quiet_since + QUIET,
         };
-        Some(due.min(since + MAX_DIFFERENCE * self.slowdown()))
+        Some(due.min(since + MAX_DIFFERENCE))
     }
 
     /// Queues a pull if a difference has lasted, and returns the updates to send now.
@@ -378,33 +357,17 @@ impl RosterLinks {
             queue.on_notice(peer, [theirs.summary, summary], now);
             self.repaired_at = now;
         }
-        let rate = self.batch_rate();
-        let is_waiting = |it: &Link| it.owed.is_some() && !it.is_urgent && it.send_at.is_none();
-        if self.links.values().any(is_waiting) && self.batches.take(rate, now) {
-            for (peer, link) in self.links.iter_mut().filter(|(_, it)| it.owed.is_some()) {
-                let hold = match &link.records[..] {
-                    _ if rate.gap <= BATCH_GAP => Duration::ZERO,
-                    [only] if is_invitation_by(only, secrets.me()) => INVITATION_TIME,
-                    _ if secrets.me() > *peer => CROSSING_TIME,
-                    _ => Duration::ZERO,
-                };
-                link.send_at.get_or_insert(now + hold);
-            }
-        }
+        let is_waiting = |it: &Link| it.owed.is_some() && !it.is_urgent;
+        let is_batch =
+            self.links.values().any(is_waiting) && self.batches.take(self.batch_rate(), now);
         let mut updates = Vec::new();
-        for (peer, link) in
-            self.links.iter_mut().filter(|(_, it)| it.is_urgent || is_due(it.send_at))
-        {
+        for (peer, link) in self.links.iter_mut().filter(|(_, it)| it.is_urgent || is_batch) {
             let parts = link.take_owed().into_iter().filter(|_| !secrets.is_revoked(peer));
             let update = |(kind, records)| RosterUpdate { kind, summary, n_records, records };
             updates.extend(parts.map(|it| (*peer, update(it))));
         }
         updates
     }
-}
-
-fn is_invitation_by(record: &SignedRecord, author: PublicKey) -> bool {
-    record.author == author && matches!(record.action, RecordAction::Invite { .. })
 }
 
 fn n_records(roster: Option<&Roster>) -> u32 {

@@ -19,12 +19,12 @@ use tokio::{
 const MAX_BEGINNING: usize = 4;
 /// How long the load is sampled after a join has begun. Origin: its handshakes on a local network.
 const SAMPLE_TIME: Duration = Duration::from_millis(50);
-/// A join keeps its slot for this multiple of the node's lag. Origin: 500 nodes on two cores.
+/// The lag up to which joins are not slowed. Origin: a few turns of the scheduler; the failure detector
+/// extends its timeouts from 40 ms.
+const TOLERATED_LAG: Duration = Duration::from_millis(15);
+/// A join keeps its slot for this multiple of any further lag. Origin: a guess; one join a second then
+/// passes at about 100 ms.
 const LAG_FACTOR: u32 = 40;
-/// The size of a roster at which an admission has the [`weight`] 1, and the greatest weight. Origin:
-/// 100 and 300 members on two cores.
-const UNIT_RECORDS: f64 = 250.0;
-const MAX_WEIGHT: f64 = 3.0;
 /// How long a join waits for a slot. Origin: its first packet is repeated after a second.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 /// The number of samples in the moving average of the lag. Origin: the load of a join lasts for
@@ -33,7 +33,7 @@ const N_SAMPLES: u32 = 24;
 /// The lag halves in this time while no join waits. Origin: a guess; the greatest lag is then
 /// forgotten in about a minute.
 const HALF_LIFE: Duration = Duration::from_secs(10);
-/// The longest that a join of weight 1 keeps its slot. Origin: one join a second, however busy the node is.
+/// The longest that a join keeps its slot. Origin: one join a second, however busy the node is.
 const MAX_HOLD: Duration = Duration::from_secs(MAX_BEGINNING as u64);
 /// The greatest lag that one sample counts for. Origin: a guess; a single pause is no overload.
 const MAX_SAMPLE: Duration = Duration::from_millis(250);
@@ -82,10 +82,8 @@ impl Joins {
     }
 
     /// Waits for a slot, and returns whether the join may begin. A task of its own
-    /// holds the slot, so the joiner can neither prolong that nor cut it short. `n_records` is the size
-    /// of the roster, if the join asks for admission to one.
-    pub(crate) async fn admit(self: &Arc<Self>, n_records: Option<usize>) -> bool {
-        let weight = n_records.map_or(1.0, weight);
+    /// holds the slot, so the joiner can neither prolong that nor cut it short.
+    pub(crate) async fn admit(self: &Arc<Self>) -> bool {
         let slot = match self.waiting.try_acquire() {
             Ok(_waiting) => timeout(MAX_WAIT, self.slots.clone().acquire_owned()).await.ok(),
             Err(_) => None,
@@ -97,17 +95,11 @@ impl Joins {
         holds.spawn(async move {
             sleep(SAMPLE_TIME).await;
             let lag = joins.upgrade().map(|it| it.record(due.elapsed())).unwrap_or_default();
-            sleep(MAX_HOLD.mul_f64(weight.max(1.0)).min(lag.mul_f64(weight) * LAG_FACTOR)).await;
+            sleep(MAX_HOLD.min(lag.saturating_sub(TOLERATED_LAG) * LAG_FACTOR)).await;
             drop(slot);
         });
         true
     }
-}
-
-/// Returns the factor on the time for which an admission keeps its slot. Each member evaluates the
-/// whole roster for it, so its cost grows with the square of the size.
-fn weight(n_records: usize) -> f64 {
-    (n_records as f64 / UNIT_RECORDS).powi(2).min(MAX_WEIGHT)
 }
 
 #[cfg(test)]
@@ -117,10 +109,20 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn slight_lag_slows_no_join() {
+        let joins = Joins::new();
+        for _ in 0..10 {
+            (0..4 * N_SAMPLES).for_each(|_| _ = joins.record(TOLERATED_LAG));
+            let verdicts = join_all((0..20).map(|_| joins.admit())).await;
+            assert!(verdicts.into_iter().all(|it| it));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn lagging_node_refuses_joins_until_it_has_recovered() {
         let joins = Joins::new();
         let n_admitted = async |n| {
-            let verdicts = join_all((0..n).map(|_| joins.admit(None))).await;
+            let verdicts = join_all((0..n).map(|_| joins.admit())).await;
             drop(joins.slots.acquire_many(MAX_BEGINNING as u32).await);
             verdicts.into_iter().filter(|it| *it).count()
         };
@@ -129,7 +131,7 @@ mod tests {
         assert_eq!(n_admitted(20).await, MAX_BEGINNING);
         for _ in 0..N_SAMPLES {
             assert_eq!(n_admitted(20).await, MAX_BEGINNING, "a short calm admits no burst");
-            joins.record(Duration::from_millis(100));
+            joins.record(Duration::from_millis(100) + 5 * TOLERATED_LAG);
         }
         for _ in 0..4 * N_SAMPLES {
             assert_eq!(n_admitted(1).await, 1);
@@ -138,15 +140,5 @@ mod tests {
         (0..N_SAMPLES).for_each(|_| _ = joins.record(Duration::from_secs(1)));
         tokio::time::advance(Duration::from_secs(90)).await;
         assert_eq!(n_admitted(20).await, 20, "an idle node forgets its lag");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn same_lag_slows_only_a_large_roster() {
-        for (n_records, expected) in [(50, 12), (300, MAX_BEGINNING)] {
-            let joins = Joins::new();
-            (0..4 * N_SAMPLES).for_each(|_| _ = joins.record(Duration::from_millis(50)));
-            let verdicts = join_all((0..12).map(|_| joins.admit(Some(n_records)))).await;
-            assert_eq!(verdicts.into_iter().filter(|it| *it).count(), expected);
-        }
     }
 }

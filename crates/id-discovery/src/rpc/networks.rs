@@ -140,13 +140,11 @@ impl Networks {
         all.iter().find(|it| is_for(&it.lock())).or_else(private).or(all.first()).cloned()
     }
 
-    /// Returns the number of records in the roster that a caller with this ALPN wants to join.
-    pub(crate) fn roster_len(&self, join_alpn: &[u8]) -> Option<usize> {
-        self.0.secrets.read().unwrap_or_else(PoisonError::into_inner).iter().find_map(|it| {
+    /// Returns whether a caller with this ALPN wants to join one of the rosters.
+    pub(crate) fn is_join_hint(&self, alpn: &[u8]) -> bool {
+        self.0.secrets.read().unwrap_or_else(PoisonError::into_inner).iter().any(|it| {
             let secrets = it.lock();
-            let roster =
-                secrets.roster().filter(|it| it.id().join_alpn(&secrets.me()) == join_alpn);
-            roster.map(|it| it.records().len())
+            secrets.roster().is_some_and(|it| it.id().join_alpn(&secrets.me()) == alpn)
         })
     }
 

@@ -125,14 +125,14 @@ async fn run(
         match filter(&incoming) {
             IncomingFilterOutcome::Accept => {
                 let hint = alpns.iter().find(|it| it.starts_with(JOIN_ALPN_PREFIX));
-                let pace = match hint.and_then(|it| handlers.networks.roster_len(it)) {
-                    None => offers(KEY_ALPN).then(|| (joins.clone(), None)),
-                    n_records => Some((admissions.clone(), n_records)),
+                let pace = match hint.is_some_and(|it| handlers.networks.is_join_hint(it)) {
+                    true => Some(admissions.clone()),
+                    false => offers(KEY_ALPN).then(|| joins.clone()),
                 };
                 let (handlers, configs) = (handlers.clone(), configs.clone());
                 connections.spawn(async move {
-                    if let Some((joins, n_records)) = pace
-                        && !joins.admit(n_records).await
+                    if let Some(joins) = pace
+                        && !joins.admit().await
                     {
                         incoming.refuse();
                         return Ok(());
@@ -175,7 +175,7 @@ async fn answer_knock(
     filter: IncomingFilter,
     joins: Arc<Joins>,
 ) -> Result<(), AcceptError> {
-    if joins.admit(None).await {
+    if joins.admit().await {
         filter(&incoming);
     }
     incoming.refuse();

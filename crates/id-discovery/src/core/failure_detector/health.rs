@@ -26,8 +26,6 @@ const OPTIONAL_DIAL_GAP: Duration = Duration::from_secs(120);
 const WAITS_PER_STEP: f64 = 25.0;
 /// The load from which a node lags. Origin: a single pause raises it to about 1.
 const LAGGING: f64 = 1.25;
-/// The lag from which a node is busy, in steps. Origin: more than the resolution of Windows' timers.
-const BUSY_LAG: f64 = 0.02;
 
 #[derive(Debug)]
 pub(crate) struct LocalHealth {
@@ -86,11 +84,6 @@ impl LocalHealth {
     /// Returns the part of [`Self::slowdown`] that is due to a busy processor. Periodic work slows down by it.
     pub(crate) fn load(&self) -> f64 {
         (self.lag * WAITS_PER_STEP).clamp(1.0, MAX_SLOWDOWN)
-    }
-
-    /// Returns whether the node waits for a processor, if not yet long enough to extend its timeouts.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.lag >= BUSY_LAG
     }
 
     /// Returns whether polls have been late for longer than a single pause explains.

@@ -111,7 +111,7 @@ impl Membership {
                 is_large,
                 is_in_handover: self.restart.is_some() || is_filling || topic.is_removed,
                 batch_time: self.syncs.surge.batch_time(self.table.len(), now),
-                is_strained: now < self.syncs.surge.strained_until() || is_filling && is_large,
+                is_filling: is_filling && is_large,
                 pinned: topic
                     .neighbours
                     .iter()

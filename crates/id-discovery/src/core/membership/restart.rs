@@ -12,9 +12,7 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Membership, Now, announce::jitter, neighbours::FEW_NEIGHBOURS};
-use crate::core::scale::{
-    ANNOUNCE_DELAY, FILL_TIME, JOIN_TIME, LARGE, LINK_TIME, for_size, jitter_for,
-};
+use crate::core::scale::{ANNOUNCE_DELAY, FILL_TIME, JOIN_TIME, LARGE};
 
 /// The state of a node whose whole network may have restarted.
 #[derive(Debug)]
@@ -29,7 +27,7 @@ impl Membership {
     pub(super) fn resume_run(&mut self, n_peers: usize, now: Now) {
         let reads_digests = self.config.gossip && self.config.verify_gap.is_some();
         if n_peers > LARGE && self.is_private() && reads_digests {
-            let until = now.mono + FILL_TIME.max(for_size(LINK_TIME, n_peers) + JOIN_TIME);
+            let until = now.mono + FILL_TIME;
             self.restart = Some(Restart { n_peers, until });
             // All nodes would verify their first peer at the same time.
             self.verifier.postpone(until, jitter::of_node(&self.me));
@@ -73,13 +71,13 @@ impl Membership {
         restart.until = restart.until.max(now + JOIN_TIME);
         let other = self.neighbours.heard().next();
         self.announcer.set_all_watchers([*peer].iter().chain(&other).map(Into::into).collect());
-        let jitter = jitter_for(restart.n_peers, jitter::of_node(&self.me));
+
         match self.neighbours.n_heard() + 1 {
             1 => {
-                self.announcer.defer_first(now + JOIN_TIME + jitter);
+                self.announcer.defer_first(now + JOIN_TIME);
                 self.syncs.surge.expect(restart.n_peers, now + JOIN_TIME);
             }
-            FEW_NEIGHBOURS => self.announcer.stop_waiting(now + ANNOUNCE_DELAY + jitter),
+            FEW_NEIGHBOURS => self.announcer.stop_waiting(now + ANNOUNCE_DELAY),
             _ => {}
         }
     }

@@ -20,13 +20,12 @@ use std::{
 use id_proto::{Network, NetworkTag, SignedLeave, iroh_base::PublicKey};
 
 use super::{
-    Entry, Membership, Now, Output, Release, announce::jitter, neighbours::FEW_NEIGHBOURS,
-    sync::digests::TableDigest,
+    Entry, Membership, Now, Output, Release, neighbours::FEW_NEIGHBOURS, sync::digests::TableDigest,
 };
 use crate::core::{
     AccessList,
     failure_detector::LinkCounters,
-    scale::{ANNOUNCE_DELAY, FILL_TIME, JOIN_TIME, jitter_for},
+    scale::{ANNOUNCE_DELAY, FILL_TIME, JOIN_TIME},
 };
 
 /// The counters of some links.
@@ -265,9 +264,9 @@ impl Membership {
         let mut linked: Vec<_> =
             self.heard_in(tag).filter(|it| *it != peer).chain([peer]).collect();
         let (is_large, n_peers) = (self.is_large(), self.table.len());
-        let jitter = jitter_for(n_peers, jitter::of_node(&self.me));
+
         let [longest, shortest] = match is_large {
-            true => [JOIN_TIME + jitter, ANNOUNCE_DELAY + jitter],
+            true => [JOIN_TIME, ANNOUNCE_DELAY],
             false => [ANNOUNCE_DELAY, Duration::ZERO],
         };
         if linked.len() == 1 && self.neighbours.hears_any() {

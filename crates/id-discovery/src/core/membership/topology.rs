@@ -6,7 +6,7 @@ use id_client::AddressPolicy;
 use id_proto::{NetworkTag, Source, iroh_base::PublicKey};
 
 use super::{
-    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd, announce::jitter,
+    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd,
     liveness::challenges::STAGE_STEPS, sync::BATCH,
 };
 use crate::core::{AccessList, roster::ReservedNames, scale::JOIN_TIME};
@@ -91,13 +91,7 @@ impl Membership {
     pub(super) fn on_new_peer(&mut self, now: Duration) {
         self.syncs.on_new_peer(now);
         if self.is_large() {
-            // In a public network, invented peers could keep a node strained.
-            let is_busy = self.is_private() && self.detector.health().is_busy();
-            self.syncs.surge.on_new_peer(self.table.len(), is_busy, now);
-            if is_busy {
-                self.verifier
-                    .postpone(self.syncs.surge.strained_until(), jitter::of_node(&self.me));
-            }
+            self.syncs.surge.on_new_peer(self.table.len(), now);
         }
     }
 

@@ -161,8 +161,6 @@ pub(crate) struct Knowledge {
     pub(super) is_private: bool,
     /// Empty if the node is in one topic, and so are all its peers.
     pub(super) topics: Vec<TopicSnapshot>,
-    /// Until when peers join while this node is short of processor time.
-    pub(crate) strained_until: Duration,
     pub(super) configured: ConfiguredPeers,
     pub(super) budgets: Budgets,
     pub(super) n_introducers: usize,

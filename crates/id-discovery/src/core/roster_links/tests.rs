@@ -189,10 +189,7 @@ fn revocation_bypasses_the_batches_and_is_pulled() {
 fn backlog_of_a_stalled_node_needs_no_request() {
     let (mut operator, mut member) = pair();
     (0..MAX_QUEUED as u8).for_each(|n| operator.admit(110 + n, T));
-    let [at_once, held] = [T, T + CROSSING_TIME]
-        .map(|at| operator.links.poll(&operator.secrets, &mut operator.queue, at));
-    assert_eq!([at_once.is_empty(), held.is_empty()], [id(1) > id(2), id(1) < id(2)]);
-    for (_, update) in at_once.into_iter().chain(held) {
+    for (_, update) in operator.links.poll(&operator.secrets, &mut operator.queue, T) {
         assert!(update.records.len() <= MAX_RECORDS && member.receive(1, update, T));
     }
     assert_eq!(member.secrets.summary(), operator.secrets.summary());
@@ -286,49 +283,6 @@ fn join_is_saved_at_once_and_its_renewal_later() {
         let due = member.secrets.next_due(Duration::from_secs(UNIX));
         assert_eq!(due, Some(Duration::from_secs(UNIX + delay)));
     }
-}
-
-/// Returns a [`pair`] whose roster has `n` more records.
-fn large_pair(n: u8) -> (Node, Node) {
-    let (mut operator, mut member) = pair();
-    operator.change(RosterChange::Admit((110..110 + n).map(|it| (id(it), None)).collect()), T / 2);
-    member.secrets.merge(operator.secrets.difference(&member.secrets.request(&id(1), true)), UNIX);
-    member.links.on_change(Some(id(1)), &member.secrets, &mut member.queue, (T / 2, UNIX));
-    for now in [T / 2, T / 2 + CROSSING_TIME] {
-        operator.updates(now);
-        member.updates(now);
-    }
-    (operator, member)
-}
-
-#[test]
-fn invitation_shares_a_batch_with_the_next_admission() {
-    let (mut operator, _) = large_pair(50);
-    operator.change(
-        RosterChange::Invite { key: id(51), name: None, valid_secs: 60, lease_secs: None },
-        T,
-    );
-    assert!([T, T + CROSSING_TIME].iter().all(|now| operator.updates(*now).is_empty()));
-    operator.admit(10, T + 2 * CROSSING_TIME);
-    assert_eq!(operator.updates(T + INVITATION_TIME)[&id(2)].records.len(), 2);
-}
-
-#[test]
-fn strained_node_sends_fewer_batches_but_revocations_at_once() {
-    let n_batches = |is_strained| {
-        let (mut operator, _) = large_pair(130);
-        operator.links.set_strained(is_strained);
-        let mut step = |n: u8| {
-            let now = T + Duration::from_secs(n.into());
-            operator.admit(10 + n, now);
-            operator.updates(now).len() + operator.updates(now + CROSSING_TIME).len()
-        };
-        let (n_batches, now) = ((0..22).map(&mut step).sum::<usize>(), T + Duration::from_secs(22));
-        operator.revoke(3, now);
-        assert_eq!(operator.updates(now)[&id(2)].kind, UpdateKind::Partial);
-        n_batches
-    };
-    assert_eq!([false, true].map(n_batches), [13, 8]);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::core::{
     interface::{Priority, TopicOutput},
     keyring::Restrictions,
     membership::{FEW_NEIGHBOURS, Membership, TopicPlan},
-    scale::{LINGER, LINK_TIME, for_size},
+    scale::{LINGER, LINK_TIME},
 };
 
 /// How long a removed secret is served, unless its topic is confined. Origin: a keyring spreads
@@ -246,8 +246,7 @@ impl Joined {
                 && (n_links == 0 || n_links < FEW_NEIGHBOURS && has_secret)
         };
         let neighbours = || members.neighbours().iter().copied().filter(is_promising);
-        let delay =
-            if members.is_large() { for_size(LINK_TIME, members.table_size()) } else { FIRST };
+        let delay = if members.is_large() { LINK_TIME } else { FIRST };
         self.requests.observe(neighbours().next().is_some() && !members.is_isolated(), now, delay);
         if self.requests.due().is_none_or(|due| now < due) || members.is_overloaded(now) {
             return;

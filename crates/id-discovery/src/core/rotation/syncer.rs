@@ -14,7 +14,7 @@ use crate::core::{
     keyring::Secrets,
     keyring_sync::{Company, KeyringSync, MAX_POLLED},
     roster_links::{RosterLinks, RosterUpdate},
-    scale::{LARGE, for_size},
+    scale::LARGE,
     sync_queue::{SyncJob, SyncKind, SyncQueue},
 };
 
@@ -79,8 +79,8 @@ impl Syncer {
         match hint {
             KeyringHint::Has(peer, version) if version > secrets.version() => {
                 let can_wait = view.entries.len() > LARGE && self.links.has_updates();
-                let wait = for_size(NEIGHBOURS_FIRST, view.entries.len());
-                let from = if can_wait { now + wait } else { now };
+
+                let from = if can_wait { now + NEIGHBOURS_FIRST } else { now };
                 self.schedule.note(peer, version, view.entries.len(), from, self.rng.random());
             }
             KeyringHint::Has(..) => {}
@@ -238,7 +238,7 @@ impl Syncer {
             self.poll_known(n, secrets, view, bootstrap);
         }
         let has_roster = secrets.roster().is_some();
-        self.links.set_strained(now < view.knowledge.strained_until);
+
         self.links.set_neighbours(&view.neighbours, secrets, &mut self.queue, now);
         if self.queue.take_due_repair(has_roster, now, self.rng.random()) {
             self.unqueued.extend(known(view).choose(&mut self.rng));

@@ -21,7 +21,7 @@ impl Mesh {
             return self.on_frame(peer, frame);
         };
         self.note_statement(is_announcement);
-        let can_wait = is_newcomer || self.policy.is_strained && self.now >= self.urgent_until;
+        let can_wait = is_newcomer || self.policy.is_filling && self.now >= self.urgent_until;
         match can_wait && self.policy.is_surging() {
             true => self.flood(peer, frame),
             false => self.on_frame(peer, frame),

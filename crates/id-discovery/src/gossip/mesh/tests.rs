@@ -188,7 +188,7 @@ fn large(n: u8, is_surging: bool, pinned: Vec<PublicKey>) -> Mesh {
     let mut mesh = hub(n);
     let batch_time = if is_surging { BATCH_TIME } else { Duration::ZERO };
     mesh.input(Input::Policy(MeshPolicy {
-        is_strained: false,
+        is_filling: false,
         is_large: true,
         is_in_handover: false,
         batch_time,
@@ -245,9 +245,9 @@ fn refutation_is_not_batched() {
 }
 
 #[test]
-fn strained_node_batches_announcements_unless_one_may_be_a_refutation() {
+fn filling_topic_batches_announcements_unless_one_may_be_a_refutation() {
     let mut mesh = large(5, true, Vec::new());
-    mesh.input(Input::Policy(MeshPolicy { is_strained: true, ..mesh.policy.clone() }));
+    mesh.input(Input::Policy(MeshPolicy { is_filling: true, ..mesh.policy.clone() }));
     let n_sent = |mesh: &mut Mesh, content: &[u8], of: &[u8]| {
         let outputs = mesh.frame(peer(1), &gossip(content));
         receivers(&outputs, |it| wire::message_id(it) == Some(blake3::hash(of).into())).len()

@@ -31,10 +31,9 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 impl Actor {
     pub(super) fn view_gap(&self) -> Duration {
         let sizes = 1 + self.members().table_size() / VIEW_SIZE;
-        let (gap, policy) =
-            (VIEW_GAP * u32::try_from(sizes).unwrap_or(u32::MAX), self.core.policy());
-        // Announcements have then waited about this long at each hop.
-        if policy.is_strained { gap.max(policy.batch_time / 2) } else { gap }
+        let gap = VIEW_GAP * u32::try_from(sizes).unwrap_or(u32::MAX);
+        // In a surge, announcements have waited longer than this at each hop.
+        gap.max(self.core.policy().batch_time / 4)
     }
 
     pub(super) fn publish_view(&mut self, now: Duration) {

@@ -38,7 +38,7 @@ impl Membership {
         self.detector.on_stall(length, now.mono);
         // Nodes that share a processor would stall each other with these announcements. A lagging
         // node relies on digests to reveal its removal.
-        if !self.detector.health().is_lagging() && now.mono >= self.syncs.surge.strained_until() {
+        if !self.detector.health().is_lagging() {
             self.announcer.on_stall(length, now);
         }
         if length >= self.detector.timeout().get() {
