@@ -34,7 +34,7 @@ use tracing::warn;
 
 pub(super) use self::neighbours::Neighbours;
 use self::{
-    batch::Batches,
+    batch::{Batches, Item},
     grafts::GraftTimeouts,
     redundancy::{Redundancy, TRIAL_TIME},
     refill::Refill,
@@ -223,8 +223,8 @@ impl Mesh {
                 self.outputs.extend(peers.map(|peer| Output::Send(peer, wire::PING.to_vec())));
             }
             Input::Notify(peer, _) if !self.neighbours.contains(&peer) => {}
-            Input::Notify(peer, notice) if notice.can_wait() => {
-                self.send_batched(peer, notice.to_frame())
+            Input::Notify(peer, Notice::Roster(update)) if update.can_wait() => {
+                self.send_batched(peer, Item::Roster(update))
             }
             Input::Notify(peer, notice) => self.outputs.push(Output::Send(peer, notice.to_frame())),
             Input::RequestNeighbour(peer, _) if self.neighbours.contains(&peer) => {}
@@ -261,7 +261,7 @@ impl Mesh {
             }
             Input::Timer(Timer::Notices) => self.send_notices(),
             Input::Timer(Timer::TrialEnd) => self.finish_trial(),
-            Input::Timer(Timer::Batch) => self.batches.on_timer(),
+            Input::Timer(Timer::Batch) => self.batches.on_timer(now),
             Input::Quit => self.quit(),
         }
         for peer in self.redundancy.take_proven() {
@@ -308,6 +308,9 @@ impl Mesh {
     }
 
     fn on_notice(&mut self, peer: PublicKey, notice: Notice) {
+        if let Notice::Roster(update) = &notice {
+            self.batches.on_update(&peer, update);
+        }
         match (self.neighbours.contains(&peer), notice) {
             (true, Notice::Degree(degree)) => {
                 if self.neighbours.set_degree(&peer, degree) {
@@ -477,7 +480,9 @@ impl Mesh {
         if self.config.has_statements {
             notices.extend(self.neighbours.take_pace_notices(&self.me));
         }
-        notices.into_iter().for_each(|(peer, it)| self.send_batched(peer, it.to_frame()));
+        notices
+            .into_iter()
+            .for_each(|(peer, it)| self.send_batched(peer, Item::Other(it.to_frame())));
     }
 
     /// Tests the spare links with a new broadcast, if a trial is due. Trials pause after a ban, and

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::wire::PING;
 use crate::core::{
     membership::TableStatus,
-    roster_links::{MAX_RECORDS, RosterUpdate, UpdateKind},
+    roster_links::{MAX_RECORDS, RosterUpdate},
 };
 
 /// Maximum number of peers in a referral. Origin: a node needs three neighbours.
@@ -64,11 +64,6 @@ impl Notice {
         if matches!(self, Self::Roster(_) | Self::Entered(_)) { SHARED_QUEUE_COST } else { 1 }
     }
 
-    /// Returns whether the notice may wait for a packet to share.
-    pub(super) fn can_wait(&self) -> bool {
-        matches!(self, Self::Roster(it) if it.kind != UpdateKind::Partial && !it.records.is_empty())
-    }
-
     pub(crate) fn to_frame(&self) -> Vec<u8> {
         postcard::to_extend(self, PING.to_vec()).expect("writing to a Vec cannot fail")
     }
@@ -92,6 +87,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::core::roster_links::UpdateKind;
     use crate::gossip::wire::{FrameRules, MAX_FRAME, Message, decode};
 
     fn update(kind: UpdateKind, records: Vec<Vec<u8>>) -> Notice {

@@ -128,6 +128,14 @@ pub(crate) fn is_plumtree(frame: &[u8]) -> bool {
     frame.first() == Some(&1)
 }
 
+pub(super) fn is_broadcast(frame: &[u8]) -> bool {
+    frame.starts_with(&[1, 0])
+}
+
+pub(super) fn is_graft(frame: &[u8]) -> bool {
+    frame.starts_with(&[1, 2])
+}
+
 /// Returns whether a membership statement is a `GossipMessage::Announce`.
 pub(super) fn is_announcement(content: &[u8]) -> bool {
     content.first() == Some(&0)

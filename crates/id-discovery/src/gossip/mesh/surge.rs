@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{InboundFrame, Mesh, Output, Timer, wire};
+use super::{InboundFrame, Mesh, Output, Timer, batch::Item, wire};
 
 /// How long after a suspicion or a recall an announcement may be the response, and must not wait.
 /// Origin: the default failure timeout.
@@ -50,7 +50,7 @@ impl Mesh {
         self.on_frame(peer, frame);
         for output in std::mem::take(&mut self.outputs) {
             match output {
-                Output::Send(peer, frame) => self.send_batched(peer, frame),
+                Output::Send(peer, frame) => self.send_batched(peer, Item::of_frame(frame)),
                 // A batched broadcast takes longer around a link under trial.
                 Output::Schedule(_, timer @ Timer::TrialEnd) => {
                     self.outputs.push(Output::Schedule(self.policy.spread_time(), timer))
@@ -60,11 +60,11 @@ impl Mesh {
         }
     }
 
-    /// Sends a frame that can wait in a surge.
-    pub(super) fn send_batched(&mut self, peer: PublicKey, frame: Vec<u8>) {
+    /// Sends a message that can wait in a surge.
+    pub(super) fn send_batched(&mut self, peer: PublicKey, item: Item) {
         match self.policy.is_surging() && self.neighbours.contains(&peer) {
-            true => self.batches.push(peer, frame, self.now),
-            false => self.outputs.push(Output::Send(peer, frame)),
+            true => self.batches.push(peer, item, self.now),
+            false => self.outputs.push(Output::Send(peer, item.into_frame())),
         }
     }
 }

@@ -232,7 +232,9 @@ fn batch_goes_with_a_ping_or_an_acknowledgement_or_when_it_is_due() {
     mesh.now += BATCH_TIME / 2;
     assert!(receivers(&mesh.frame(peer(2), &gossip(CONTENT)), |_| true).is_empty());
     assert_eq!(to(mesh.input(Input::Ping(vec![peer(3)]))), [peer(3)].into());
-    assert_eq!(to(mesh.frame(peer(4), &wire::PING)), [peer(4)].into());
+    assert!(to(mesh.frame(peer(4), &wire::PING)).is_empty(), "more of its batch may follow");
+    mesh.now += Duration::from_millis(5);
+    assert_eq!(to(mesh.input(Input::Timer(Timer::Batch))), [peer(4)].into());
     mesh.now += BATCH_TIME / 2;
     assert_eq!(to(mesh.input(Input::Timer(Timer::Batch))), [peer(5)].into());
 }
@@ -273,6 +275,57 @@ fn admissions_wait_for_a_batch_and_revocations_do_not() {
         outputs.iter().filter(|it| matches!(it, Output::Send(..))).count()
     };
     assert_eq!([UpdateKind::Complete, UpdateKind::Partial].map(&mut n_sent), [0, 2]);
+}
+
+/// Returns a node with five neighbours that holds back these announcements from the first.
+fn holding(numbers: std::ops::Range<u8>) -> Mesh {
+    let mut mesh = large(5, true, Vec::new());
+    for n in numbers {
+        let rules = FrameRules { topic: TOPIC, max_len: 100 };
+        mesh.input(Input::Newcomer(peer(1), wire::decode(rules, &gossip(&[0, n])).unwrap().0));
+    }
+    mesh
+}
+
+fn frames_to(to: PublicKey, outputs: Vec<Output>) -> Vec<Vec<u8>> {
+    let sent = |output| match output {
+        Output::Send(peer, frame) if peer == to => Some(frame),
+        _ => None,
+    };
+    outputs.into_iter().filter_map(sent).collect()
+}
+
+fn ids(numbers: std::ops::Range<u8>) -> Vec<wire::MessageId> {
+    numbers.map(|n| blake3::hash(&[0, n]).into()).collect()
+}
+
+#[test]
+fn long_batch_is_advertised_and_sent_on_request() {
+    let mut mesh = holding(0..20);
+    mesh.now += BATCH_TIME;
+    let sent = frames_to(peer(2), mesh.input(Input::Timer(Timer::Batch)));
+    assert_eq!(sent, [wire::ihave(&ids(0..20)).unwrap()]);
+    let graft = [&[1, 2, 1][..], &ids(7..8)[0], &[0]].concat();
+    let sent = frames_to(peer(2), mesh.frame(peer(2), &graft));
+    assert_eq!(Vec::from_iter(sent.iter().filter_map(|it| wire::message_id(it))), ids(7..8));
+}
+
+#[test]
+fn response_omits_all_of_the_neighbours_batch() {
+    let mut mesh = holding(0..20);
+    let update = |records: &[u8]| {
+        let records = records.iter().map(|it| vec![*it]).collect();
+        let (kind, summary) = (UpdateKind::Complete, Default::default());
+        Notice::Roster(RosterUpdate { kind, summary, n_records: 3, records })
+    };
+    mesh.input(Input::Notify(peer(2), update(&[1, 2, 3])));
+    mesh.now += BATCH_TIME / 2;
+    let theirs = [gossip(&[0, 0]), wire::ihave(&ids(1..12)).unwrap(), update(&[1, 3]).to_frame()];
+    assert!(theirs.iter().all(|frame| frames_to(peer(2), mesh.frame(peer(2), frame)).is_empty()));
+    mesh.now += Duration::from_millis(5);
+    let mut sent = frames_to(peer(2), mesh.input(Input::Timer(Timer::Batch)));
+    assert_eq!(sent.pop(), Some(update(&[2]).to_frame()));
+    assert_eq!(Vec::from_iter(sent.iter().filter_map(|it| wire::message_id(it))), ids(12..20));
 }
 
 /// Its notices would open a new connection.
