@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Lists the peers of an id node. Written from docs/spec/protocol.md, without this project's code.
+"""Lists the peers of an id node. Written from docs/internals/protocol.md, without this project's code.
 
     pip install iroh blake3
     python3 list_peers.py NODE_ID@IP:PORT

@@ -1,4 +1,4 @@
-//! Checks the rules of docs/architecture.md.
+//! Checks the rules of docs/internals/architecture.md.
 //!
 //! A rule about a path that does not exist fails, so that renaming a file cannot disable its rule.
 
@@ -12,7 +12,7 @@ use id_testbed::project::{Project, capture};
 
 use crate::{documents, source};
 
-/// Checks only the rules of docs/architecture.md that a program can check.
+/// Checks only the rules of docs/internals/architecture.md that a program can check.
 #[derive(Debug, Args)]
 pub(crate) struct Architecture {}
 
@@ -200,7 +200,7 @@ pub(crate) fn check(project: &Project) -> Result<()> {
     }
     verdict("one version of each crate whose types or rules we share", twice_locked(project));
     verdict("all builds share their dependencies (testing/features/Cargo.toml)", features(project));
-    verdict("docs/spec/protocol.md exists", missing(project, "docs/spec/protocol.md"));
+    verdict("docs/internals/protocol.md exists", missing(project, "docs/internals/protocol.md"));
     verdict("README names the Rust that Cargo.toml promises", documents::rust_version(project));
     verdict("README shows a library example that compiles", documents::example(project));
     verdict("README leads to every document", documents::unlisted(project));

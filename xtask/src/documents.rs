@@ -33,12 +33,16 @@ pub(crate) fn example(project: &Project) -> Result<Vec<String>> {
     Ok(Vec::from_iter(differs.then(|| format!("README.md's block isn't that of {EXAMPLE}"))))
 }
 
-/// What is in docs/, and README doesn't lead to.
+/// Returns the entries of docs/ and of the manual's folders that README does not link to.
 pub(crate) fn unlisted(project: &Project) -> Result<Vec<String>> {
     let index = read(project, "README.md")?;
-    let names = fs::read_dir(project.root.join("docs"))?
-        .map(|entry| Ok(format!("docs/{}", entry?.file_name().display())))
-        .collect::<Result<Vec<_>>>()?;
+    let mut names = Vec::new();
+    for folder in ["docs", "docs/guides", "docs/reference"] {
+        for entry in fs::read_dir(project.root.join(folder))? {
+            names.push(format!("{folder}/{}", entry?.file_name().display()));
+        }
+    }
+    names.retain(|name| !["docs/guides", "docs/reference"].contains(&name.as_str()));
     let unlisted = not_linked(&index, &names).into_iter();
     Ok(unlisted.map(|name| format!("README.md doesn't lead to {name}")).collect())
 }

@@ -51,7 +51,7 @@ enum Command {
     Cross(cross::Cross),
     /// Builds this system's packages, and installs and runs each
     Package(package::Package),
-    /// Checks only the rules of docs/architecture.md that a program can check
+    /// Checks only the rules of docs/internals/architecture.md that a program can check
     Architecture(architecture::Architecture),
 }
 

@@ -4,7 +4,7 @@ use std::{fmt, io, process::ExitCode};
 
 use anyhow::Error;
 
-/// The exit codes. Scripts rely on them; docs/errors.md lists them.
+/// The exit codes. Scripts rely on them; docs/reference/errors.md lists them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     /// Success, also with an empty result.

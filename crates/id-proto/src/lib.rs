@@ -3,7 +3,7 @@
 //! A node describes itself in a [`PeerAnnouncement`], signs it ([`Signed`]), and broadcasts it on a
 //! gossip topic ([`GossipMessage`]). Other nodes forward the signed bytes in RPC responses
 //! ([`RpcResponse`]), so every receiver can verify them. The `service` feature adds the requests
-//! and their irpc service, `RpcRequest`. `docs/spec/protocol.md` specifies every byte.
+//! and their irpc service, `RpcRequest`. `docs/internals/protocol.md` specifies every byte.
 //!
 //! This crate does no I/O, reads no clock and spawns no tasks. It encodes, decodes and verifies.
 //! Accepting a valid announcement depends on the receiver's state, and is left to its peer table.

@@ -104,7 +104,7 @@ impl<T: Statement> Unverified<T> {
     /// Verifies the signature with ed25519-dalek's `verify_strict`, as [`PublicKey::verify`] does.
     ///
     /// S must be reduced, neither the key nor R may have small order, and the cofactorless equation
-    /// must hold (docs/spec/protocol.md, Keys).
+    /// must hold (docs/internals/protocol.md, Keys).
     pub fn verify(self) -> Result<Signed<T>, BadSignature> {
         let (signature, body) =
             self.bytes().split_first_chunk().expect("decode checked the length");

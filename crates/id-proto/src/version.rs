@@ -69,13 +69,13 @@ impl ProtocolVersion {
 /// A wire enum and its variants by number: the index is the number.
 #[derive(Debug, Clone, Copy)]
 pub struct WireEnum {
-    /// The enum's name in docs/spec/protocol.md.
+    /// The enum's name in docs/internals/protocol.md.
     pub name: &'static str,
     /// The variants, in the order of their numbers.
     pub variants: &'static [&'static str],
 }
 
-/// Every wire enum of this release. docs/spec/protocol.md shows the same list; a test compares them.
+/// Every wire enum of this release. docs/internals/protocol.md shows the same list; a test compares them.
 pub const REGISTRY: &[WireEnum] = &[
     WireEnum { name: "GossipMessage", variants: &["Announce", "Leave", "Suspect", "Retract"] },
     WireEnum { name: "AnnouncementBody", variants: &["V1"] },

@@ -1,6 +1,6 @@
 //! Wire representations of the public types, used only by their `encode` and `decode` methods.
 //!
-//! Every enum is append-only, and a variant's position is its number (docs/spec/protocol.md).
+//! Every enum is append-only, and a variant's position is its number (docs/internals/protocol.md).
 
 use std::{
     fmt,

@@ -1,4 +1,4 @@
-//! Checks the generated blocks of `docs/spec/protocol.md` and its examples against the registry, the
+//! Checks the generated blocks of `docs/internals/protocol.md` and its examples against the registry, the
 //! limits and the golden vectors. `UPDATE_DOCS=1 cargo test -p id-proto --all-features` rewrites
 //! them.
 #![cfg(feature = "service")]
@@ -38,7 +38,10 @@ fn generated_blocks_are_current() {
         if std::env::var_os("UPDATE_DOCS").is_some() {
             std::fs::write(path(page), expected).expect("the page can be written");
         } else {
-            assert!(written == expected, "docs/spec/{page} is out of date: run with UPDATE_DOCS=1");
+            assert!(
+                written == expected,
+                "docs/internals/{page} is out of date: run with UPDATE_DOCS=1"
+            );
         }
     }
 }
@@ -48,10 +51,10 @@ fn published_vectors_are_current() {
     let expected = published::document();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path("protocol.json"), expected)
-            .expect("docs/spec/protocol.json can be written");
+            .expect("docs/internals/protocol.json can be written");
     } else {
         let is_current = read("protocol.json") == expected;
-        assert!(is_current, "docs/spec/protocol.json is out of date: run with UPDATE_DOCS=1");
+        assert!(is_current, "docs/internals/protocol.json is out of date: run with UPDATE_DOCS=1");
     }
 }
 
@@ -158,7 +161,7 @@ fn read(page: &str) -> String {
 }
 
 fn path(page: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/spec").join(page)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals").join(page)
 }
 
 /// A generated block between two markers.

@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn every_error_and_exit_code_is_explained() {
-        const MANUAL: &str = include_str!("../docs/errors.md");
+        const MANUAL: &str = include_str!("../docs/reference/errors.md");
         for kind in id_client::FailKind::ALL {
             assert!(MANUAL.contains(&format!("\n| `{kind}` | ")), "{kind}");
         }

@@ -189,7 +189,7 @@ pub struct Peer {
     pub age_secs: Option<f64>,
     /// The outcome of the query.
     pub status: Status,
-    /// The error kind from `docs/errors.md`, if the query failed.
+    /// The error kind from `docs/reference/errors.md`, if the query failed.
     pub error: Option<&'static str>,
     /// A human-readable error message.
     pub error_message: Option<String>,

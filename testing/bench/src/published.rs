@@ -1,4 +1,4 @@
-//! `cargo xtask bench all`: the figures of docs/benchmarks.md, all of one build on one machine.
+//! `cargo xtask bench all`: the figures of docs/internals/benchmarks.md, all of one build on one machine.
 
 use std::{fs, path::PathBuf, process::Command, thread, time::Duration};
 
@@ -16,7 +16,7 @@ use super::{
     nodes::{self, Setup},
 };
 
-const DOCUMENT: &str = "docs/benchmarks.md";
+const DOCUMENT: &str = "docs/internals/benchmarks.md";
 /// The name of the marks around the commit and the machine.
 const SETTING: &str = "setting";
 /// How often a scenario with a single time runs. Origin: the fewest runs that have a median.
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn tables_of_different_builds_never_mix() {
-        let document = include_str!("../../../docs/benchmarks.md");
+        let document = include_str!("../../../docs/internals/benchmarks.md");
         let first = updated(document, "a\n", "rest", "FIRST\n").unwrap();
         assert!(updated(&first, "a\n", "hubs", "SECOND\n").unwrap().contains("FIRST"));
         let other = updated(&first, "b\n", "hubs", "SECOND\n").unwrap();

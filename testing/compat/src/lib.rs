@@ -1,4 +1,4 @@
-//! Compatibility with earlier releases: the promises of docs/upgrades.md.
+//! Compatibility with earlier releases: the promises of docs/guides/upgrades.md.
 
 mod examples;
 mod features;

@@ -102,7 +102,7 @@ fn downgrade(release: &Release, todays: &Binaries) -> Result<()> {
 
 /// Follows the manual's recipe for a downgrade, and checks that the release has the access rules.
 fn export_settings(release: &Release, todays: &Binaries) -> Result<()> {
-    const MANUAL: &str = include_str!("../../../docs/upgrades.md");
+    const MANUAL: &str = include_str!("../../../docs/guides/upgrades.md");
     const RULES: [&str; 2] =
         ["ssh=22,allow=attic", "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c"];
     let home = tempfile::tempdir()?;

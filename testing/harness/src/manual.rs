@@ -30,8 +30,10 @@ pub fn check<E: Display>(program: &str, error_of: impl Fn(Vec<String>) -> Option
 fn pages() -> impl Iterator<Item = PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let list = |dir| fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
-    let dirs = list(root.join("crates"))
-        .chain(["", "docs", "docs/spec", "examples"].map(|dir| root.join(dir)));
+    let dirs = list(root.join("crates")).chain(
+        ["", "docs/guides", "docs/reference", "docs/internals", "examples"]
+            .map(|dir| root.join(dir)),
+    );
     dirs.flat_map(list).filter(|path| path.extension().is_some_and(|it| it == "md"))
 }
 

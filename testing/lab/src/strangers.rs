@@ -24,11 +24,11 @@ const REWRITE: Duration = Duration::from_secs(1);
 /// How long a server may take to answer. Origin: it is on the same machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(300);
 /// The sequence number of every record in the tracker's slot and in those that are announced. Origin:
-/// distributed-topic-tracker, docs/spec/protocol.md.
+/// distributed-topic-tracker, docs/internals/protocol.md.
 const GREATEST_SEQ: i64 = i64::MAX;
 
 /// What is appended to the tracker's salt for each kind of slot: the tracker's own, that of nodes with
-/// neighbours, that of nodes without, and the one that strangers announce. Origin: docs/spec/protocol.md.
+/// neighbours, that of nodes without, and the one that strangers announce. Origin: docs/internals/protocol.md.
 const SALT_SUFFIXES: [&[u8]; 4] = [b"", b"connected", b"isolated", b"announced\x07\x00"];
 /// The number of the slot that strangers announce.
 const ANNOUNCED: u16 = 7;

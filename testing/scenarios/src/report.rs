@@ -15,7 +15,7 @@ pub struct Finding {
     overruns: Vec<String>,
     /// Details for the reader.
     pub note: String,
-    /// The figures that docs/benchmarks.md publishes.
+    /// The figures that docs/internals/benchmarks.md publishes.
     pub rows: Vec<Row>,
 }
 

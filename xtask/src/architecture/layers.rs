@@ -18,7 +18,7 @@ pub(super) const CLI: Layers = &[
     &["named", "transfer"],
     &["commands"],
 ];
-/// `docs/architecture.md` has the same table.
+/// `docs/internals/architecture.md` has the same table.
 pub(super) const DISCOVERY: Layers =
     &[&["core"], &["net", "store"], &["bootstrap", "gossip", "rpc"], &["runtime"], &["api"]];
 /// Modules that are compiled only for tests, and may import every layer.

@@ -60,7 +60,7 @@ pub(super) fn install_packages(packages: &Path) -> Result<()> {
 
 /// Returns the first shell block under a heading.
 fn commands(heading: &str) -> Result<&'static str> {
-    let section = between(include_str!("../../../docs/deployment.md"), heading, "\n## ");
+    let section = between(include_str!("../../../docs/guides/deployment.md"), heading, "\n## ");
     section
         .and_then(|it| between(it, "```sh\n", "```"))
         .with_context(|| format!("{heading} has no commands"))

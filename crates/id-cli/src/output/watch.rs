@@ -307,7 +307,7 @@ mod tests {
 
     #[test]
     fn every_type_of_line_is_documented() {
-        const MANUAL: &str = include_str!("../../docs/json.md");
+        const MANUAL: &str = include_str!("../../docs/reference/json.md");
         for kind in ["version", "peer", "came", "went", "changed", "service", "round"] {
             assert!(MANUAL.contains(&format!("\n| `{kind}` | ")), "{kind}");
         }

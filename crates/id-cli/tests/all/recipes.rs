@@ -13,8 +13,8 @@ use crate::{
 
 const HOSTS: &str = include_str!("../../../../examples/script/hosts.sh");
 const SSH_CONFIG: &str = include_str!("../../../../examples/script/ssh-config.sh");
-const MONITORING: &str = include_str!("../../../../docs/monitoring.md");
-const CLI: &str = include_str!("../../../../docs/cli.md");
+const MONITORING: &str = include_str!("../../../../docs/guides/monitoring.md");
+const CLI: &str = include_str!("../../../../docs/guides/cli.md");
 
 /// A directory with the scripts, and a mock `id-cli` on the `PATH`.
 struct Shell(TempDir);

@@ -124,7 +124,7 @@ fn overloads_by_hand() {
 }
 
 /// The mass failures that isolate a survivor for 7 to 16 s. It starts its waits again, which
-/// docs/failure-detection.md states as a limit, so the bound for continuing faults applies.
+/// docs/reference/failure-detection.md states as a limit, so the bound for continuing faults applies.
 const ISOLATING_SEEDS: [u64; 6] = [113, 168, 274, 293, 354, 371];
 
 #[test]

@@ -346,7 +346,7 @@ mod tests {
 
     /// Returns the quoted words in the first column of the manual's table with this header.
     fn documented(header: &str) -> BTreeSet<String> {
-        let page = read("docs/settings.md");
+        let page = read("docs/reference/configuration.md");
         let rows = page.lines().skip_while(|it| *it != header).take_while(|it| !it.is_empty());
         let cells = rows.skip(2).filter_map(|row| row.split('|').nth(1));
         cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(str::to_owned).collect()

@@ -1,4 +1,4 @@
-//! Generates `docs/spec/protocol.json`: test vectors for implementations in other languages.
+//! Generates `docs/internals/protocol.json`: test vectors for implementations in other languages.
 
 use data_encoding::HEXLOWER;
 use id_proto::{
@@ -116,7 +116,7 @@ pub(crate) fn document() -> String {
         })
     });
     let document = json!({
-        "about": "Test vectors of docs/spec/protocol.md, written by crates/id-proto/tests/documented.rs.",
+        "about": "Test vectors of docs/internals/protocol.md, written by crates/id-proto/tests/documented.rs.",
         "keys": keys.collect::<Value>(),
         "networks": networks.collect::<Value>(),
         "examples": examples.collect::<Value>(),

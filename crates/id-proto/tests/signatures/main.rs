@@ -1,5 +1,5 @@
 //! Edge cases of Ed25519 verification. All nodes must accept the same signatures, or their tables
-//! diverge. docs/spec/protocol.md states the rule.
+//! diverge. docs/internals/protocol.md states the rule.
 //!
 //! Each vector's name is checked against the curve arithmetic, so that it fails only for the stated
 //! reason.
@@ -81,7 +81,7 @@ fn verify_all_matches_vectors() {
     assert!(UnverifiedAnnouncement::verify_all(Vec::new()).is_empty());
 }
 
-/// Computes the rule of docs/spec/protocol.md independently of ed25519-dalek's verifier.
+/// Computes the rule of docs/internals/protocol.md independently of ed25519-dalek's verifier.
 #[test]
 fn vectors_match_specified_rule() {
     for vector in vectors::ALL {

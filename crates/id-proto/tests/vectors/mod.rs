@@ -1,4 +1,4 @@
-//! Golden vectors, field by field: the bytes that `docs/spec/protocol.md` shows and the code must write.
+//! Golden vectors, field by field: the bytes that `docs/internals/protocol.md` shows and the code must write.
 //!
 //! They were computed by a program in another language, without this crate. Never edit them: a new
 //! encoding is a new version, with its own vector.

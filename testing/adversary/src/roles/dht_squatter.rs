@@ -16,7 +16,7 @@ use crate::{guard::is_local, stage::Stage, statements::unix};
 
 /// The sequence number of every record: the greatest, which none replaces on DHT nodes that follow BEP 44.
 const SEQ: i64 = i64::MAX;
-/// What is appended to distributed-topic-tracker's salt for the slots that all nodes know. Origin: docs/spec/protocol.md.
+/// What is appended to distributed-topic-tracker's salt for the slots that all nodes know. Origin: docs/internals/protocol.md.
 const SALT_SUFFIXES: [&[u8]; 3] = [b"", b"connected", b"isolated"];
 /// The same for a slot that is announced, before its number.
 const ANNOUNCED: &[u8] = b"announced";

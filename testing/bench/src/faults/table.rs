@@ -52,7 +52,7 @@ const REMOVALS: Row = Row::new("false events", 0, |it| {
     Some(it.iter().map(|figures| figures.counts.n_removals as f64).sum())
 });
 
-/// The figures of docs/benchmarks.md, with the description of their faults.
+/// The figures of docs/internals/benchmarks.md, with the description of their faults.
 const PUBLISHED: [(Case, &str, Row); 8] = [
     (Case::Crash, "a crash:", DETECTION),
     (Case::Deaf, "two members receive nothing:", DETECTION),

@@ -1,4 +1,4 @@
-//! A gossip link to one real node, by "A minimal gossip member" in docs/spec/protocol.md.
+//! A gossip link to one real node, by "A minimal gossip member" in docs/internals/protocol.md.
 
 use anyhow::Result;
 use id_proto::{GossipMessage, Network, iroh_base::EndpointAddr};

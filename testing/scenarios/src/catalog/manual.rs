@@ -8,16 +8,16 @@ const NOT_SHELL: [&str; 8] = ["ini", "json", "python", "rust", "text", "toml", "
 /// Commands that no scenario executes: page, heading, prefix of the command, and reason.
 #[rustfmt::skip]
 const EXEMPT: &[[&str; 4]] = &[
-    ["deployment", "Install",            "",                        "executed by `cargo xtask package`"],
-    ["deployment", "Debian package",     "",                        "executed by `cargo xtask package`"],
-    ["deployment", "Container",          "",                        "needs Docker; `guide-containers` runs its command lines"],
-    ["deployment", "Kubernetes",         "",                        "needs Kubernetes; likewise"],
-    ["deployment", "Windows",            "",                        "needs Windows"],
-    ["deployment", "macOS",              "",                        "needs macOS"],
-    ["deployment", RESTORE.heading,      "sudo systemctl",          "needs systemd; see the test service::systemd"],
-    ["networking", RELAY.heading,        "cargo install",           "needs the internet"],
-    ["networking", RELAY.heading,        "IROH_RELAY_ACCESS_TOKEN", "needs iroh-relay; the lab's relay replaces it"],
-    ["upgrades",   "Downgrade",          "",                        "executed by the test compat::network"],
+    ["guides/deployment", "Install",            "",                        "executed by `cargo xtask package`"],
+    ["guides/deployment", "Debian package",     "",                        "executed by `cargo xtask package`"],
+    ["guides/deployment", "Container",          "",                        "needs Docker; `guide-containers` runs its command lines"],
+    ["guides/deployment", "Kubernetes",         "",                        "needs Kubernetes; likewise"],
+    ["guides/deployment", "Windows",            "",                        "needs Windows"],
+    ["guides/deployment", "macOS",              "",                        "needs macOS"],
+    ["guides/deployment", RESTORE.heading,      "sudo systemctl",          "needs systemd; see the test service::systemd"],
+    ["guides/networking", RELAY.heading,        "cargo install",           "needs the internet"],
+    ["guides/networking", RELAY.heading,        "IROH_RELAY_ACCESS_TOKEN", "needs iroh-relay; the lab's relay replaces it"],
+    ["guides/upgrades",   "Downgrade",          "",                        "executed by the test compat::network"],
 ];
 
 /// Declares the executed sections. The compiler warns of one that no scenario uses.
@@ -34,32 +34,32 @@ macro_rules! executed {
 }
 
 executed! {
-    SCRIPTS:         "cli",               "Scripts",                             6;
-    FILES:           "cli",               "Files",                               6;
-    BACK_UP:         "deployment",        "Back up",                             1;
-    RESTORE:         "deployment",        "Restore, or move to another machine", 5;
-    CONTAINER:       "deployment",        "Container",                           0;
-    FAILURE_TIMEOUT: "failure-detection", "The failure timeout",                 1;
-    CRONTAB:         "monitoring",        "Report a missing machine",            2;
-    WATCH:           "monitoring",        "Run a command for each event",        1;
-    HTTP:            "monitoring",        "Address",                             1;
-    EVENTS:          "monitoring",        "Events",                              1;
-    HUB:             "networking",        "Forward a port",                      2;
-    RELAY:           "networking",        "Run your own relay",                  5;
-    PROXY:           "networking",        "HTTP proxies",                        1;
-    OFFLINE:         "networking",        "Offline and isolated networks",       2;
-    ROSTER:          "private-network",   "Private networks",                    4;
-    OPERATORS:       "private-network",   "Operators",                           1;
-    REVOKE:          "private-network",   "A lost or stolen machine",            1;
-    SECRET:          "private-network",   "Change the secret",                   3;
-    NO_ROSTER:       "shared-secret",     "Networks without a roster",           4;
-    RIGHTS:          "private-network",   "Rights",                              2;
-    SERVICES:        "services",          "Services",                            4;
-    SERVICE_USER:    "services",          "As another user",                     3;
-    DRAIN:           "services",          "Drain",                               2;
-    SAVED:           "settings",          "Saved settings",                      3;
-    SETTINGS:        "settings",          "Show settings",                       1;
-    DOCTOR:          "troubleshooting",   "A node has no peers",                 3;
+    SCRIPTS:         "guides/cli",               "Scripts",                             6;
+    FILES:           "guides/cli",               "Files",                               6;
+    BACK_UP:         "guides/deployment",        "Back up",                             1;
+    RESTORE:         "guides/deployment",        "Restore, or move to another machine", 5;
+    CONTAINER:       "guides/deployment",        "Container",                           0;
+    FAILURE_TIMEOUT: "reference/failure-detection", "The failure timeout",                 1;
+    CRONTAB:         "guides/monitoring",        "Report a missing machine",            2;
+    WATCH:           "guides/monitoring",        "Run a command for each event",        1;
+    HTTP:            "guides/monitoring",        "Address",                             1;
+    EVENTS:          "guides/monitoring",        "Events",                              1;
+    HUB:             "guides/networking",        "Forward a port",                      2;
+    RELAY:           "guides/networking",        "Run your own relay",                  5;
+    PROXY:           "guides/networking",        "HTTP proxies",                        1;
+    OFFLINE:         "guides/networking",        "Offline and isolated networks",       2;
+    ROSTER:          "guides/private-network",   "Private networks",                    4;
+    OPERATORS:       "guides/private-network",   "Operators",                           1;
+    REVOKE:          "guides/private-network",   "A lost or stolen machine",            1;
+    SECRET:          "guides/private-network",   "Change the secret",                   3;
+    NO_ROSTER:       "guides/shared-secret",     "Networks without a roster",           4;
+    RIGHTS:          "guides/private-network",   "Rights",                              2;
+    SERVICES:        "guides/services",          "Services",                            4;
+    SERVICE_USER:    "guides/services",          "As another user",                     3;
+    DRAIN:           "guides/services",          "Drain",                               2;
+    SAVED:           "reference/configuration",          "Saved settings",                      3;
+    SETTINGS:        "reference/configuration",          "Show settings",                       1;
+    DOCTOR:          "guides/troubleshooting",   "A node has no peers",                 3;
 }
 
 /// The part of a page between a heading and the next one, with `N` commands that are not exempt.
@@ -127,7 +127,7 @@ fn commands<'a>(page: &str, text: &'a str) -> Vec<(&'a str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeMap, fs};
+    use std::{collections::BTreeMap, fs, path::Path};
 
     use super::*;
 
@@ -137,10 +137,11 @@ mod tests {
         for (page, heading, n) in EXECUTED {
             counts.insert(format!("{page}.md, {heading}"), (0, *n));
         }
-        for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs")).unwrap() {
+        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+        let list = |folder| fs::read_dir(docs.join(folder)).unwrap();
+        for entry in ["guides", "reference"].into_iter().flat_map(list) {
             let path = entry.unwrap().path();
-            let page = path.file_name().unwrap().to_str().unwrap().strip_suffix(".md");
-            let Some(page) = page.filter(|it| *it != "benchmarks") else { continue };
+            let page = path.strip_prefix(&docs).unwrap().to_str().unwrap().trim_end_matches(".md");
             for (heading, _) in commands(page, &fs::read_to_string(&path).unwrap()) {
                 counts.entry(format!("{page}.md, {heading}")).or_default().0 += 1;
             }

@@ -275,7 +275,7 @@ pub(super) fn revoked(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(took))
 }
 
-/// Writes the block of docs/services.md that starts with `first` to the file `name`.
+/// Writes the block of docs/guides/services.md that starts with `first` to the file `name`.
 fn write_recipe(world: &World, name: &str, first: &str) -> Result<()> {
     Ok(fs::write(world.file(name), super::manual::SERVICES.recipe(first)?)?)
 }

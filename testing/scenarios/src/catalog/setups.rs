@@ -1,4 +1,4 @@
-//! The set-ups of docs/networking.md and docs/deployment.md, with twelve nodes each.
+//! The set-ups of docs/guides/networking.md and docs/guides/deployment.md, with twelve nodes each.
 //!
 //! Each ends with `id-cli peers --json` on every host, and with `id-cli doctor` on the first and the last.
 

@@ -45,7 +45,7 @@ const CRAWL_MARGIN: Duration = Duration::from_secs(5);
 const PRIVATE: [&str; 4] = ["--topic", "orchard", "--topic-secret", "correct horse battery staple"];
 const OUTSIDER: [&str; 2] = ["--topic", "orchard"];
 
-/// How much longer nodes wait between two announcements for each that they know. Origin: docs/spec/protocol.md.
+/// How much longer nodes wait between two announcements for each that they know. Origin: docs/internals/protocol.md.
 const SECS_PER_NODE: u64 = 2;
 
 /// The programs, and the terms that they play on.

@@ -202,7 +202,7 @@ fn json_has_the_documented_fields() {
 
 #[test]
 fn every_field_and_word_is_documented() {
-    const MANUAL: &str = include_str!("../../../docs/json.md");
+    const MANUAL: &str = include_str!("../../../docs/reference/json.md");
     let json = serde_json::to_value(document(listed())).unwrap();
     for field in json.as_object().unwrap().keys() {
         assert!(MANUAL.contains(&format!("`{field}`")), "{field}");

@@ -1,4 +1,4 @@
-//! Judges the lists and events of all hosts by the guarantees in docs/failure-detection.md.
+//! Judges the lists and events of all hosts by the guarantees in docs/reference/failure-detection.md.
 
 mod readers;
 

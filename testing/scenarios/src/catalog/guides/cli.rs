@@ -1,4 +1,4 @@
-//! docs/cli.md
+//! docs/guides/cli.md
 
 use anyhow::{Result, ensure};
 

@@ -1,4 +1,4 @@
-//! The container recipes of docs/deployment.md and examples/service, without a container engine.
+//! The container recipes of docs/guides/deployment.md and examples/service, without a container engine.
 
 use anyhow::{Context, Result};
 use id_harness::Signal;

@@ -1,4 +1,4 @@
-//! docs/networking.md
+//! docs/guides/networking.md
 
 use anyhow::Result;
 

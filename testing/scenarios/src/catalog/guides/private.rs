@@ -1,4 +1,4 @@
-//! docs/private-network.md
+//! docs/guides/private-network.md
 
 use anyhow::{Result, ensure};
 use id_harness::Signal;

@@ -1,4 +1,4 @@
-//! docs/services.md
+//! docs/guides/services.md
 
 use anyhow::{Result, ensure};
 use id_harness::Signal;
