@@ -1,5 +1,5 @@
 # Prometheus alert rules. Severity `page` needs immediate attention, and `warn` can wait.
-# `job="id-node"` is the name of the scrape job; see docs/guides/monitoring.md.
+# `job="id-node"` is the name of the scrape job; see docs/guides/prometheus.md.
 groups:
   - name: id-node
     rules:

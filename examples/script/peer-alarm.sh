@@ -9,7 +9,7 @@
 # e.g. peer-alarm.sh b668c0cf… notify-send 'peer gone'
 #
 # The peer is named by its id, because names are not unique. Needs only bash and id-cli; with jq, see
-# docs/guides/cli.md.
+# docs/guides/scripts.md.
 set -euo pipefail
 
 if [ $# -lt 2 ]; then

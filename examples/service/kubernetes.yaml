@@ -1,4 +1,4 @@
-# A node on each machine of a cluster. docs/guides/deployment.md has the steps that build and push the image
+# A node on each machine of a cluster. docs/guides/containers.md has the steps that build and push the image
 # of packaging/Dockerfile, put its name here, and create the secret with the invitation.
 apiVersion: v1
 kind: Service

@@ -10,6 +10,8 @@ pub(crate) mod help;
 pub(crate) mod leading;
 mod node;
 mod peers;
+#[cfg(all(test, feature = "blobs"))]
+mod reference;
 mod repl;
 mod roster;
 mod secret;

@@ -23,6 +23,8 @@ mod network;
 mod options;
 mod owner;
 mod reapply;
+#[cfg(test)]
+mod reference;
 mod resolved;
 mod saved;
 mod service_list;

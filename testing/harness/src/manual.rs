@@ -1,6 +1,8 @@
-//! Finds the commands in the manual, so that each program's tests can parse them.
+//! Finds the commands in the manual, so that each program's tests can parse them, and checks the
+//! pages that those tests generate.
 
 use std::{
+    env,
     fmt::Display,
     fs,
     path::{Path, PathBuf},
@@ -27,8 +29,75 @@ pub fn check<E: Display>(program: &str, error_of: impl Fn(Vec<String>) -> Option
     assert!(n_commands > 0 && errors.is_empty(), "of {n_commands} commands:\n{errors}");
 }
 
+/// The line below which a reference page is generated.
+const MARKER: &str =
+    "<!-- Generated below this line. To update: UPDATE_DOCS=1 cargo test --lib reference:: -->\n";
+
+/// Compares the generated part of `docs/reference/{page}` with `expected`, or rewrites it if
+/// `UPDATE_DOCS` is set.
+///
+/// # Panics
+///
+/// If the page is stale, or has no generated part.
+pub fn check_generated(page: &str, expected: &str) {
+    let path = root().join("docs/reference").join(page);
+    let text = fs::read_to_string(&path).unwrap();
+    let (introduction, written) = text.split_once(MARKER).expect("the page has the marker");
+    if env::var_os("UPDATE_DOCS").is_some() {
+        fs::write(path, [introduction, MARKER, expected].concat()).unwrap();
+    } else {
+        let first = written.lines().zip(expected.lines()).find(|(old, new)| old != new);
+        assert!(written == expected, "{page} is out of date: run with UPDATE_DOCS=1\n{first:#?}");
+    }
+}
+
+/// An option's help, split into the cells of a Markdown table.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Help {
+    /// The paragraphs, as sentences on one line.
+    pub text: String,
+    /// The content of `[default: …]`.
+    pub default: Option<String>,
+    /// The content of `[env: …]`.
+    pub variable: Option<String>,
+}
+
+impl Help {
+    /// Parses help in which each line is a paragraph.
+    pub fn parse(help: &str) -> Self {
+        let mut help = help.to_owned();
+        let [default, variable] = ["[default: ", "[env: "].map(|label| {
+            let (before, rest) = help.split_once(label)?;
+            let (value, after) = rest.split_once(']')?;
+            let value = escape(value);
+            help = [before, after].concat();
+            Some(value)
+        });
+        let lines = help.lines().map(str::trim).filter(|line| !line.is_empty());
+        let sentences: Vec<_> = lines.map(|it| escape(it.trim_end_matches('.')) + ".").collect();
+        Self { text: sentences.join(" "), default, variable }
+    }
+}
+
+/// Escapes the characters that Markdown would interpret in a table's cell. Code spans stay.
+pub fn escape(text: &str) -> String {
+    let (mut escaped, mut is_code) = (String::new(), false);
+    for c in text.chars() {
+        is_code ^= c == '`';
+        if c == '|' || !is_code && "<*$\\".contains(c) {
+            escaped.push('\\');
+        }
+        escaped.push(c);
+    }
+    escaped
+}
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
 fn pages() -> impl Iterator<Item = PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = root();
     let list = |dir| fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
     let dirs = list(root.join("crates")).chain(
         ["", "docs/guides", "docs/reference", "docs/internals", "examples"]
@@ -75,6 +144,14 @@ fn argument(word: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn help_is_split_into_cells() {
+        let help = Help::parse("Use a|b [default: $HOME]\n\nSee `$X|*`.\n[env: ID_X]");
+        assert_eq!(help.text, r"Use a\|b. See `$X\|*`.");
+        assert_eq!(help.default.as_deref(), Some(r"\$HOME"));
+        assert_eq!(help.variable.as_deref(), Some("ID_X"));
+    }
 
     #[test]
     fn commands_are_split_as_by_a_shell() {

@@ -37,13 +37,16 @@ systemd-run --service-type notify id-node init office --name cellar --data-dir /
 id-cli --data-dir /cellar invite --name attic >invitation
 ";
 
+const INSTALL: &str = include_str!("../../../docs/guides/install.md");
+const DEPLOYMENT: &str = include_str!("../../../docs/guides/deployment.md");
+
 /// Waits until the node under test lists the founder.
 const LIST: &str = "
 until id-cli peers --expect cellar,attic; do :; done
 ";
 
 pub(super) fn install_archive(packages: &Path) -> Result<()> {
-    let install = commands("## Install")?;
+    let install = commands(INSTALL, "## From a release")?;
     let is_static = "for it in /usr/local/bin/id-*; do ldd $it | grep 'statically linked'; done";
     let join =
         "systemd-run --service-type notify --uid root --same-dir id-node join --file invitation";
@@ -51,7 +54,7 @@ pub(super) fn install_archive(packages: &Path) -> Result<()> {
 }
 
 pub(super) fn install_packages(packages: &Path) -> Result<()> {
-    let (install, set_up) = commands("## Debian package")?
+    let (install, set_up) = commands(DEPLOYMENT, "## Debian package")?
         .split_once("\n\n")
         .context("expected two groups of commands")?;
     let purge = "dpkg --purge id-node id-cli; test ! -e /var/lib/private/id-node";
@@ -59,8 +62,8 @@ pub(super) fn install_packages(packages: &Path) -> Result<()> {
 }
 
 /// Returns the first shell block under a heading.
-fn commands(heading: &str) -> Result<&'static str> {
-    let section = between(include_str!("../../../docs/guides/deployment.md"), heading, "\n## ");
+fn commands(page: &'static str, heading: &str) -> Result<&'static str> {
+    let section = between(page, heading, "\n## ");
     section
         .and_then(|it| between(it, "```sh\n", "```"))
         .with_context(|| format!("{heading} has no commands"))

@@ -30,7 +30,7 @@ pub(crate) fn with_plain_switches(command: Command) -> Command {
 }
 
 /// The root's commands by task: first the common commands, then the ones only `--help` describes.
-const GROUPS: [(&str, &[&str], &[&str]); 6] = [
+pub(super) const GROUPS: [(&str, &[&str], &[&str]); 6] = [
     ("Peers", &["peers", "watch"], &["diff", "forget"]),
     ("Private network", &["invite", "members", "revoke"], &["operators", "secret", "ticket"]),
     ("Services", &["services", "connect", "forward", "drain"], &[]),

@@ -14,7 +14,7 @@ use crate::{
 const HOSTS: &str = include_str!("../../../../examples/script/hosts.sh");
 const SSH_CONFIG: &str = include_str!("../../../../examples/script/ssh-config.sh");
 const MONITORING: &str = include_str!("../../../../docs/guides/monitoring.md");
-const CLI: &str = include_str!("../../../../docs/guides/cli.md");
+const SCRIPTS: &str = include_str!("../../../../docs/guides/scripts.md");
 
 /// A directory with the scripts, and a mock `id-cli` on the `PATH`.
 struct Shell(TempDir);
@@ -152,7 +152,7 @@ fn event_handler_logs_crashes_and_services() {
 #[tokio::test(flavor = "multi_thread")]
 async fn resume_loop_ends_beyond_max_peers() {
     let nodes = Nodes::start(4, &Network::public()).await;
-    let recipe = excerpt(CLI, "for run in", "\ndone");
+    let recipe = excerpt(SCRIPTS, "for run in", "\ndone");
     for (max_peers, codes) in [(3, "4\n4\n4\n4\n4\n"), (5000, "0\n")] {
         // The tenth run ends a loop that has no bound.
         let shell = Shell::new(

@@ -1,4 +1,4 @@
-//! The guides' commands, executed as they are written. [`super::manual`] lists the sections.
+//! The guides' commands, executed as they are written. [`super::manual`] lists the pages.
 
 pub(super) mod cli;
 pub(super) mod containers;
@@ -6,6 +6,7 @@ pub(super) mod networking;
 pub(super) mod operations;
 pub(super) mod private;
 pub(super) mod services;
+pub(super) mod tutorial;
 
 use std::{
     fs::{self, Permissions},
@@ -82,6 +83,12 @@ impl Machine<'_> {
 
     fn run(&self, line: &str) -> Result<String> {
         self.expect(line, 0, &[])
+    }
+
+    /// Runs `line` at a terminal, at which `input` is typed, and expects `words` in one line.
+    fn at_terminal(&self, line: &str, input: &str, words: &[&str]) -> Result<String> {
+        let line = format!("echo {} | script -qec {} /dev/null", quote(input), quote(line));
+        self.expect(&line, 0, words)
     }
 
     /// Repeats `line` until it succeeds, and prints all `words` in one line.

@@ -8,66 +8,65 @@ const NOT_SHELL: [&str; 8] = ["ini", "json", "python", "rust", "text", "toml", "
 /// Commands that no scenario executes: page, heading, prefix of the command, and reason.
 #[rustfmt::skip]
 const EXEMPT: &[[&str; 4]] = &[
-    ["guides/deployment", "Install",            "",                        "executed by `cargo xtask package`"],
-    ["guides/deployment", "Debian package",     "",                        "executed by `cargo xtask package`"],
-    ["guides/deployment", "Container",          "",                        "needs Docker; `guide-containers` runs its command lines"],
-    ["guides/deployment", "Kubernetes",         "",                        "needs Kubernetes; likewise"],
-    ["guides/deployment", "Windows",            "",                        "needs Windows"],
-    ["guides/deployment", "macOS",              "",                        "needs macOS"],
-    ["guides/deployment", RESTORE.heading,      "sudo systemctl",          "needs systemd; see the test service::systemd"],
-    ["guides/networking", RELAY.heading,        "cargo install",           "needs the internet"],
-    ["guides/networking", RELAY.heading,        "IROH_RELAY_ACCESS_TOKEN", "needs iroh-relay; the lab's relay replaces it"],
-    ["guides/upgrades",   "Downgrade",          "",                        "executed by the test compat::network"],
+    ["guides/install",       "From source",        "",                        "builds for minutes; `cargo xtask package` installs from source"],
+    ["guides/install",       "From a release",     "",                        "executed by `cargo xtask package`"],
+    ["guides/deployment",    "Debian package",     "",                        "executed by `cargo xtask package`"],
+    ["guides/containers",    "Docker",             "",                        "needs Docker; `guide-containers` runs its command lines"],
+    ["guides/containers",    "Kubernetes",         "",                        "needs Kubernetes; likewise"],
+    ["guides/windows-macos", "Windows",            "",                        "needs Windows"],
+    ["guides/windows-macos", "macOS",              "",                        "needs macOS"],
+    ["guides/backup",        RESTORE,              "sudo systemctl",          "needs systemd; see the test service::systemd"],
+    ["guides/relays",        "Run your own relay", "cargo install",           "needs the internet"],
+    ["guides/relays",        "Run your own relay", "IROH_RELAY_ACCESS_TOKEN", "needs iroh-relay; the lab's relay replaces it"],
+    ["guides/libraries",     JOIN,                 "cargo run",               "the tests of the examples run this program"],
+    ["guides/upgrades",      "Downgrade",          "",                        "executed by the test compat::network"],
 ];
+const RESTORE: &str = "Restore, or move to another machine";
+const JOIN: &str = "Join an operator's network";
 
-/// Declares the executed sections. The compiler warns of one that no scenario uses.
+/// Declares the executed pages. The compiler warns of one that no scenario uses.
 macro_rules! executed {
-    ($($name:ident: $page:literal, $heading:literal, $n:literal;)*) => {
+    ($($name:ident: $page:literal, $n:literal;)*) => {
         $(pub(super) const $name: Section<$n> = Section {
             page: $page,
             text: include_str!(concat!("../../../../docs/", $page, ".md")),
-            heading: $heading,
+            heading: None,
         };)*
         #[cfg(test)]
-        const EXECUTED: &[(&str, &str, usize)] = &[$(($page, $heading, $n)),*];
+        const EXECUTED: &[(&str, usize)] = &[$(($page, $n)),*];
     };
 }
 
 executed! {
-    SCRIPTS:         "guides/cli",               "Scripts",                             6;
-    FILES:           "guides/cli",               "Files",                               6;
-    BACK_UP:         "guides/deployment",        "Back up",                             1;
-    RESTORE:         "guides/deployment",        "Restore, or move to another machine", 5;
-    CONTAINER:       "guides/deployment",        "Container",                           0;
-    FAILURE_TIMEOUT: "reference/failure-detection", "The failure timeout",                 1;
-    CRONTAB:         "guides/monitoring",        "Report a missing machine",            2;
-    WATCH:           "guides/monitoring",        "Run a command for each event",        1;
-    HTTP:            "guides/monitoring",        "Address",                             1;
-    EVENTS:          "guides/monitoring",        "Events",                              1;
-    HUB:             "guides/networking",        "Forward a port",                      2;
-    RELAY:           "guides/networking",        "Run your own relay",                  5;
-    PROXY:           "guides/networking",        "HTTP proxies",                        1;
-    OFFLINE:         "guides/networking",        "Offline and isolated networks",       2;
-    ROSTER:          "guides/private-network",   "Private networks",                    4;
-    OPERATORS:       "guides/private-network",   "Operators",                           1;
-    REVOKE:          "guides/private-network",   "A lost or stolen machine",            1;
-    SECRET:          "guides/private-network",   "Change the secret",                   3;
-    NO_ROSTER:       "guides/shared-secret",     "Networks without a roster",           4;
-    RIGHTS:          "guides/private-network",   "Rights",                              2;
-    SERVICES:        "guides/services",          "Services",                            4;
-    SERVICE_USER:    "guides/services",          "As another user",                     3;
-    DRAIN:           "guides/services",          "Drain",                               2;
-    SAVED:           "reference/configuration",          "Saved settings",                      3;
-    SETTINGS:        "reference/configuration",          "Show settings",                       1;
-    DOCTOR:          "guides/troubleshooting",   "A node has no peers",                 3;
+    BACKUP:          "guides/backup",               6;
+    CONTAINERS:      "guides/containers",           0;
+    DNS:             "guides/dns",                  3;
+    FILES:           "guides/files",                6;
+    INSTALL:         "guides/install",              3;
+    LIBRARIES:       "guides/libraries",            1;
+    MONITORING:      "guides/monitoring",           8;
+    NETWORKING:      "guides/networking",           6;
+    PEERS:           "guides/peers",                6;
+    ROSTER:          "guides/private-network",      6;
+    PROMETHEUS:      "guides/prometheus",           3;
+    RELAYS:          "guides/relays",               6;
+    REVOCATION:      "guides/revocation",           4;
+    SCRIPTS:         "guides/scripts",              6;
+    SERVICES:        "guides/services",             10;
+    SETTINGS:        "guides/settings",             4;
+    NO_ROSTER:       "guides/shared-secret",        6;
+    TROUBLESHOOTING: "guides/troubleshooting",      8;
+    TUTORIAL:        "guides/tutorial",             29;
+    ACCESS:          "reference/access",            2;
+    FAILURE_TIMEOUT: "reference/failure-detection", 1;
 }
 
-/// The part of a page between a heading and the next one, with `N` commands that are not exempt.
+/// A page, or its part between a heading and the next one, with `N` commands that are not exempt.
 pub(super) struct Section<const N: usize> {
     pub(super) page: &'static str,
     /// The whole page.
     pub(super) text: &'static str,
-    pub(super) heading: &'static str,
+    pub(super) heading: Option<&'static str>,
 }
 
 impl<const N: usize> Section<N> {
@@ -75,9 +74,17 @@ impl<const N: usize> Section<N> {
     pub(super) fn commands(&self) -> Result<[String; N]> {
         let Self { page, text, heading } = *self;
         let all = commands(page, text).into_iter();
-        let found: Vec<_> = all.filter(|it| it.0 == heading).map(|it| it.1).collect();
-        let found = found.try_into().ok();
-        found.with_context(|| format!("expected {N} commands under {heading:?} in {page}.md"))
+        let found = all.filter(|it| heading.is_none_or(|heading| it.0 == heading));
+        let found = found.map(|it| it.1).collect::<Vec<_>>().try_into().ok();
+        found.with_context(|| format!("expected {N} commands in {page}.md, heading {heading:?}"))
+    }
+
+    /// Returns each command of the page's `console` blocks, with the output that follows it.
+    pub(super) fn transcript(&self) -> Result<[(&'static str, &'static str); N]> {
+        let bodies = blocks(self.text).filter(|it| it[1] == "console").map(|[.., body]| body);
+        let steps = bodies.flat_map(|body| body.trim_start_matches("$ ").split("\n$ "));
+        let steps: Vec<_> = steps.map(|it| it.split_once('\n').unwrap_or((it, ""))).collect();
+        steps.try_into().ok().with_context(|| format!("expected {N} steps in {}.md", self.page))
     }
 
     /// Returns the page's code block that starts with `first`.
@@ -134,23 +141,29 @@ mod tests {
     #[test]
     fn each_command_of_the_guides_is_executed_or_exempt() {
         let mut counts = BTreeMap::new();
-        for (page, heading, n) in EXECUTED {
-            counts.insert(format!("{page}.md, {heading}"), (0, *n));
+        for (page, n) in EXECUTED {
+            counts.insert((*page).to_owned(), (0, *n));
         }
         let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
         let list = |folder| fs::read_dir(docs.join(folder)).unwrap();
         for entry in ["guides", "reference"].into_iter().flat_map(list) {
             let path = entry.unwrap().path();
             let page = path.strip_prefix(&docs).unwrap().to_str().unwrap().trim_end_matches(".md");
-            for (heading, _) in commands(page, &fs::read_to_string(&path).unwrap()) {
-                counts.entry(format!("{page}.md, {heading}")).or_default().0 += 1;
-            }
+            let n_written = commands(page, &fs::read_to_string(&path).unwrap()).len();
+            counts.entry(page.to_owned()).or_default().0 = n_written;
         }
         counts.retain(|_, (written, executed)| written != executed);
         assert!(
             counts.is_empty(),
             "commands (written, executed): {counts:?}; update a `guide-*` scenario or EXEMPT"
         );
+    }
+
+    #[test]
+    fn transcript_pairs_commands_with_their_output() {
+        let text = "```console\n$ a\n$ b\n1\n2\n$ c\n```\n```sh\nno\n```\n";
+        let steps = Section { page: "page", text, heading: None }.transcript().unwrap();
+        assert_eq!(steps, [("a", ""), ("b", "1\n2"), ("c", "")]);
     }
 
     #[test]

@@ -15,16 +15,24 @@ use super::{manual::Section, roster::until};
 use crate::{report::Finding, world::World};
 
 pub(super) fn commands<const N: usize>(heading: &'static str) -> Result<[String; N]> {
-    Section { page: "README", text: include_str!("../../../../README.md"), heading }.commands()
+    let text = include_str!("../../../../README.md");
+    Section { page: "README", text, heading: Some(heading) }.commands()
 }
 
 pub(super) fn without_configuration(world: &mut World) -> Result<Finding> {
-    let [start, crawl] = &commands("Without configuration")?;
+    let [start, list] = &commands("Without configuration")?;
     let as_user = |host: usize, line: &str| {
         format!("unset ID_CLI_DATA_DIR XDG_DATA_HOME; export HOME=\"$PWD/home{host}\"; exec {line}")
     };
-    let nodes = (1..=3).map(|host| world.start_shell(host, &as_user(host, start)));
+    let named = |host| as_user(host, &start.replace("attic", &format!("host-{host}")));
+    let nodes = (1..=3).map(|host| world.start_shell(host, &named(host)));
     let (started, _nodes) = (Instant::now(), nodes.collect::<Result<Vec<_>>>()?);
+    until("the table has all three", || {
+        let output = world.shell(1, &as_user(1, list)).output()?;
+        let table = String::from_utf8_lossy(&output.stdout);
+        Ok(output.status.success() && (1..=3).all(|host| table.contains(&format!("host-{host} "))))
+    })?;
+    let crawl = &format!("{list} --depth -1 --json");
     until("a crawl queries all three", || {
         let output = world.shell(1, &as_user(1, crawl)).output()?;
         let document: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();

@@ -275,9 +275,10 @@ pub(super) fn revoked(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(took))
 }
 
-/// Writes the block of docs/guides/services.md that starts with `first` to the file `name`.
+/// Writes the block of the guides to services and DNS that starts with `first` to the file `name`.
 fn write_recipe(world: &World, name: &str, first: &str) -> Result<()> {
-    Ok(fs::write(world.file(name), super::manual::SERVICES.recipe(first)?)?)
+    use super::manual::{DNS, SERVICES};
+    Ok(fs::write(world.file(name), SERVICES.recipe(first).or_else(|_| DNS.recipe(first))?)?)
 }
 
 /// A newcomer's announcement can overtake its admission. Here the operator admits it by hand.

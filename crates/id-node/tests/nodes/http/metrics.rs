@@ -11,7 +11,7 @@ use crate::{
 const DOCUMENTS: [(&str, &str); 3] = [
     ("alerts.yml", include_str!("../../../../../docs/alerts.yml")),
     ("dashboard.json", include_str!("../../../../../docs/dashboard.json")),
-    ("monitoring.md", include_str!("../../../../../docs/guides/monitoring.md")),
+    ("http.md", include_str!("../../../../../docs/reference/http.md")),
 ];
 
 /// Returns the names of the node's metrics that `text` mentions.

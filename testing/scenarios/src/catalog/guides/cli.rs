@@ -1,15 +1,39 @@
-//! docs/guides/cli.md
+//! The guides to listing peers, to scripts and to files, and the shell completions.
 
 use anyhow::{Result, ensure};
 
 use super::machines;
 use crate::{catalog::manual, network::Nat, report::Finding, world::World};
 
+pub(crate) fn peers(world: &mut World) -> Result<Finding> {
+    let [cellar, attic, garage] = machines(world, ["cellar", "attic", "garage"]);
+    let [list, filter, crawl, ping, watch, repl] = manual::PEERS.commands()?;
+    let _nodes = [cellar.start_node("id-node init office")?, cellar.invite(attic)?];
+    let mut victim = cellar.invite(garage)?;
+    attic.run("id-node config set tag.role=db")?;
+    cellar.eventually(&list, &["attic", " up ", "role=db"])?;
+    let selected = cellar.eventually(&filter, &["1 up, selected from 3"])?;
+    ensure!(selected.contains("attic") && !selected.contains("garage"), "{selected}");
+    cellar.eventually(&crawl, &["garage", " up ", "direct"])?;
+    cellar.eventually(&ping, &["answered in", "direct path"])?;
+    cellar.expect(&format!("printf 'peers\\nping @attic\\n' | {repl}"), 0, &["answered in"])?;
+    let watcher = cellar.start(&watch, "watching for changes")?;
+    victim.kill();
+    watcher.hear(&[" - ", "garage", "lost"])?;
+
+    cellar.run(&manual::INSTALL.commands()?.join(" && "))?;
+    let load = "for it in ~/.local/share/bash-completion/completions/*; do . $it; done";
+    for program in ["id-node", "id-cli"] {
+        cellar.expect(&format!("bash -c '{load}; complete -p {program}'"), 0, &[program])?;
+    }
+    Ok(Finding::count(0))
+}
+
 pub(crate) fn scripts(world: &mut World) -> Result<Finding> {
     world.move_home(7, Nat::Strict)?;
     let [cellar, others @ .., laptop] =
         machines(world, ["cellar", "db-1", "db-2", "db-3", "db-4", "db-5", "laptop"]);
-    let [five, live, failed, diff, forgers, resume] = manual::SCRIPTS.commands()?;
+    let [five, live, failed, forgers, diff, resume] = manual::SCRIPTS.commands()?;
     // Without a hub, the laptop is an example of a peer that cannot be dialled.
     let _founder = cellar.start_node("id-node init office --serve-relay=false")?;
     cellar.expect(&five, 3, &[])?;

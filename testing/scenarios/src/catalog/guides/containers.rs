@@ -1,4 +1,4 @@
-//! The container recipes of docs/guides/deployment.md and examples/service, without a container engine.
+//! The container recipes of docs/guides/containers.md and examples/service, without a container engine.
 
 use anyhow::{Context, Result};
 use id_harness::Signal;
@@ -24,10 +24,10 @@ pub(crate) fn recipes(world: &mut World) -> Result<Finding> {
     let init = between(COMPOSE, "first machine: [", "]").context("no `init` for Compose")?;
     let _founder = cellar.start_node(&command_line(init))?;
 
-    let docker = manual::CONTAINER.recipe("docker build")?;
+    let docker = manual::CONTAINERS.recipe("docker build")?;
     let docker = between(docker, "\n    id-node ", "\n").context("no `docker run`")?;
     let compose = between(COMPOSE, "command: [", "]").context("no command for Compose")?;
-    let reusable = manual::CONTAINER.recipe("id-cli invite")?;
+    let reusable = manual::CONTAINERS.recipe("id-cli invite")?;
     let reusable = between(reusable, "id-cli invite", ">").context("no invitation for pods")?;
     let mut nodes = Vec::new();
     for (machine, flags, file, args) in [

@@ -1,4 +1,4 @@
-//! docs/guides/networking.md
+//! The guides to networking and to relays.
 
 use anyhow::Result;
 
@@ -20,12 +20,11 @@ pub(crate) fn hub(world: &mut World) -> Result<Finding> {
     world.move_home(1, Nat::Forwarding(NODE_PORT))?;
     world.move_home(2, Nat::Usual)?;
     let [hub, laptop] = machines(world, ["hub", "laptop"]);
-    let [trial, peers] = manual::OFFLINE.commands()?;
+    let [status, second_hub, listen, join, trial, peers] = manual::NETWORKING.commands()?;
     let node = laptop.start_node(&trial)?;
     laptop.expect(&peers, 0, &[&node.value("node id")?[..10]])?;
     drop(node);
 
-    let [listen, join] = manual::HUB.commands()?;
     let join = join.replace("203.0.113.7:4433", &world.network().outer_addr(1));
     let nodes = [hub.start_node(&listen)?, laptop.start_node(&join)?];
     hub.await_peers(&nodes[1].value("node id")?)?;
@@ -38,13 +37,14 @@ pub(crate) fn hub(world: &mut World) -> Result<Finding> {
     let outer = world.network().outer_addr(1).replace(&format!(":{NODE_PORT}"), "");
     let _hub = cellar.start_node(&format!("{init} --advertise {outer}"))?;
     let _spoke = cellar.invite(attic)?;
-    attic.eventually("id-cli status", &["hubs", "cellar", &outer])?;
+    attic.eventually(&status, &["hubs", "cellar", &outer])?;
+    attic.expect(&second_hub, 0, &["serve-relay: restart the node"])?;
     Ok(Finding::count(0))
 }
 
 pub(crate) fn relay(world: &mut World) -> Result<Finding> {
     let fill = |line: String| relocate(&line).replace("relay.example.org", RELAY_NAME);
-    let [enter, certify, token, trust, start] = manual::RELAY.commands()?.map(fill);
+    let [enter, certify, token, trust, start, proxied] = manual::RELAYS.commands()?.map(fill);
     let [server] = machines(world, ["server"]);
     server.write("packaging/relay/certify", CERTIFY)?;
     server.run(&[enter, certify.replace("/path/to", "~"), token].join(" && "))?;
@@ -61,7 +61,6 @@ pub(crate) fn relay(world: &mut World) -> Result<Finding> {
     debian.run(&format!("mkdir -p certs usr/local/share/ca-certificates && cp {authority} ."))?;
     debian.run(&trust)?;
     cellar.run(&format!("install -D {authority} etc/id/ca.crt"))?;
-    let [proxied] = manual::PROXY.commands()?.map(fill);
     let proxied = proxied.replace("http://user:password@proxy.example.org:3128", &quote(&proxy));
     let proxied = format!("SSL_CERT_FILE={authority} {proxied}");
     for node in [cellar.start_node(&start)?, office.start_node(&proxied)?] {

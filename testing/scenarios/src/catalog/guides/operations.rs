@@ -12,46 +12,68 @@ const SUDO: &str = "#!/bin/sh\nmount --bind ~/var/lib /var/lib && HOME=~/root ex
 const SERVICE: &str = "sudo STATE_DIRECTORY=/var/lib/id-node id-node";
 
 pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
-    let [cellar, backup, db] = machines(world, ["cellar", "backup", "db-1"]);
-    let [serve] = manual::HTTP.commands()?;
-    cellar.run("id-node init office --no-start")?;
-    let mut node = cellar.start_node(&serve)?;
-    let (mut victim, mut second) = (cellar.invite(backup)?, cellar.invite(db)?);
-    for (name, status) in [("id-node", "200"), ("id-node.example.org", "200"), ("other", "421")] {
-        let get = format!("curl --silent --head -H 'Host: {name}' http://{}:9479/peers", addr(1));
-        db.expect(&get, 0, &["HTTP/", status])?;
-    }
+    let [cellar, attic, garage] = machines(world, ["cellar", "attic", "garage"]);
+    let [expect, path, mail_to, entry, watch, _, _, events] = manual::MONITORING.commands()?;
+    let mut node = cellar.start_node("id-node init office --http 127.0.0.1:9479")?;
+    let (mut victim, mut second) = (cellar.invite(garage)?, cellar.invite(attic)?);
 
-    let [variable, entry] = manual::CRONTAB.commands()?;
+    // The job finds `id-cli` only where `cargo install` puts it.
+    cellar.run("mkdir -p .cargo/bin && ln -s \"$(command -v id-cli)\" .cargo/bin")?;
     let job = entry.splitn(6, ' ').nth(5).context("the crontab entry has no command")?;
-    let job = format!("{variable} {job}");
+    let job = format!("{} {mail_to} {job}", path.replace("/home/ash", "\"$HOME\""));
     let mail = cellar.eventually(&job, &[])?;
     ensure!(mail.is_empty(), "cron sends mail although all machines are up:\n{mail}");
 
-    let ([watch], [events]) = (manual::WATCH.commands()?, manual::EVENTS.commands()?);
-    cellar.write("on-event.sh", manual::WATCH.recipe("#!/bin/sh")?)?;
+    cellar.write("on-event.sh", manual::MONITORING.recipe("#!/bin/sh")?)?;
     cellar.write("bin/logger", "#!/bin/sh\necho \"$2\" >>~/syslog")?;
     let _watcher = cellar.start(&watch, "ready: ")?;
     let stream = cellar.start(&events, r#""event":"start""#)?;
     victim.kill();
-    stream.hear(&[r#""event":"lost""#, r#""name":"backup""#])?;
-    cellar.eventually("cat syslog", &["backup is down"])?;
-    cellar.expect(&job, 3, &["backup"])?;
+    stream.hear(&[r#""event":"lost""#, r#""name":"garage""#])?;
+    cellar.eventually("cat syslog", &["garage is down"])?;
+    for check in [expect, job] {
+        cellar.expect(&check, 3, &["`garage` is missing"])?;
+    }
 
     // After a restart, the handler catches up. No peer is left that could confirm a crash.
     node.stop(Signal::SIGTERM)?;
     cellar.eventually("cat syslog", &["node has stopped"])?;
     second.kill();
-    let _node = cellar.start_node(&serve)?;
-    cellar.eventually("cat syslog", &["db-1 is "])?;
+    let _node = cellar.start_node("id-node")?;
+    cellar.eventually("cat syslog", &["attic is "])?;
+    Ok(Finding::count(0))
+}
+
+/// Opens a node's HTTP server to another machine: first as a service, then on all addresses.
+pub(crate) fn http(world: &mut World) -> Result<Finding> {
+    let [cellar, laptop] = machines(world, ["cellar", "laptop"]);
+    let [.., offer, forward, _] = manual::MONITORING.commands()?;
+    let (mut node, _peer) = (cellar.start_node("id-node init office")?, cellar.invite(laptop)?);
+    let mut change = |line: &str| {
+        cellar.expect(line, 0, &["http: restart the node"])?;
+        node.stop(Signal::SIGTERM)?;
+        node = cellar.start_node("id-node")?;
+        anyhow::Ok(())
+    };
+    change(&offer)?;
+    let _forward = laptop.start(&forward, "listening: 127.0.0.1:8001")?;
+    laptop.eventually("curl --silent http://127.0.0.1:8001/peers", &["<title>", "cellar"])?;
+
+    let [expose, metrics, targets] = manual::PROMETHEUS.commands()?;
+    change(&expose)?;
+    for (name, status) in [("id-node", "200"), ("id-node.example.org", "200"), ("other", "421")] {
+        let get = format!("curl --silent --head -H 'Host: {name}' http://{}:9479/peers", addr(1));
+        laptop.expect(&get, 0, &["HTTP/", status])?;
+    }
+    cellar.eventually(&metrics, &["id_reachable_peers 1"])?;
+    cellar.eventually(&targets, &[":9479", r#""__meta_id_name":"cellar""#])?;
     Ok(Finding::count(0))
 }
 
 /// Moves a node to a user's account on a second machine, and to a system service on a third.
 pub(crate) fn backup(world: &mut World) -> Result<Finding> {
     let [cellar, attic, spare, server] = machines(world, ["cellar", "attic", "spare", "server"]);
-    let [back_up] = manual::BACK_UP.commands()?.map(|it| relocate(&it));
-    let [unpack, start, as_root @ ..] = manual::RESTORE.commands()?.map(|it| relocate(&it));
+    let [back_up, unpack, start, as_root @ ..] = manual::BACKUP.commands()?.map(|it| relocate(&it));
     let (mut node, _peer) = (cellar.start_node("id-node init office")?, cellar.invite(attic)?);
     let id = node.value("node id")?;
     cellar.run("mkdir -p mnt/backup")?;
@@ -90,7 +112,7 @@ pub(crate) fn diagnosis(world: &mut World) -> Result<Finding> {
     let (id, ticket) = (service.value("node id")?, node.value("ticket")?);
     let fill = |text: &str| text.replace("192.0.2.7", &addr(2)).replace("idticket…", &ticket);
 
-    let [show] = manual::SETTINGS.commands()?;
+    let [changes @ .., show] = manual::SETTINGS.commands()?;
     let config = fill(manual::SETTINGS.recipe("name = ")?).replace("b668c0cf…", &id);
     let config = config.replace("/etc", &laptop.file("etc").to_string_lossy());
     laptop.write("etc/id-node/id-node.toml", &config)?;
@@ -99,7 +121,7 @@ pub(crate) fn diagnosis(world: &mut World) -> Result<Finding> {
     ensure!(has_line(&shown, &[r#"bind = "0.0.0.0:4433""#, "id-node.toml, line 5"]), "{shown}");
 
     // Root has no node of its own, so these commands act on the service.
-    let [tag, offer, withdraw] = manual::SAVED.commands()?.map(|it| format!("sudo {it}"));
+    let [tag, offer, withdraw] = changes.map(|it| format!("sudo {it}"));
     server.expect(&tag, 0, &["/var/lib/id-node/saved.toml"])?;
     server.expect(&offer, 0, &["service: applied"])?;
     cellar.eventually("id-cli peers --depth 0 --tag svc.ssh", &["server", "role=db"])?;
@@ -108,10 +130,39 @@ pub(crate) fn diagnosis(world: &mut World) -> Result<Finding> {
     server.expect("sudo id-node leave", 1, &["another id-node runs on /var/lib/id-node"])?;
     server.expect("sudo id-cli status", 0, &["page: http://127.0.0.1:"])?;
 
-    let [own, of_service, named] = manual::DOCTOR.commands()?;
+    let [_, own, of_service, named, ..] = manual::TROUBLESHOOTING.commands()?;
     let _laptop = cellar.invite(laptop)?;
     cellar.expect(&own, 0, &["standing", "member"])?;
     server.expect(&of_service, 0, &["/var/lib/id-node"])?;
     laptop.expect(&fill(&named).replace("9f86…", &id), 0, &["peers", "2 of 2"])?;
+    Ok(Finding::count(0))
+}
+
+/// Causes each fault of the guide to troubleshooting, and expects the diagnosis that it shows.
+pub(crate) fn faults(world: &mut World) -> Result<Finding> {
+    let [cellar, attic, garage, shed, laptop] =
+        machines(world, ["cellar", "attic", "garage", "shed", "laptop"]);
+    let [status, doctor, _, _, join, ping, ping_lost, explain] =
+        manual::TROUBLESHOOTING.commands()?;
+    let _nodes = [cellar.start_node("id-node init office")?, cellar.invite(attic)?];
+    let mut victim = cellar.invite(garage)?;
+    attic.eventually(&status, &["standing: member: connected to the network"])?;
+    victim.kill();
+
+    shed.run("umask 077; openssl rand -hex 32 >secret")?;
+    let _stranger = shed.start_node("id-node --topic office --topic-secret-file secret")?;
+    let cause = "Most likely the cause is membership";
+    shed.eventually(&format!("{doctor}; test $? = 3"), &[cause])?;
+
+    laptop
+        .run("nft 'add table inet t; add chain inet t c { type filter hook input priority 0; }'")?;
+    laptop.run("nft add rule inet t c meta l4proto udp drop")?;
+    cellar.run("id-cli invite --name laptop >../laptop/invitation")?;
+    laptop.expect(&join, 1, &["no member accepted the invitation", "no response"])?;
+
+    cellar.eventually(&ping, &["answered in", "direct path"])?;
+    cellar.eventually("id-cli peers", &["garage", " lost "])?;
+    cellar.expect(&ping_lost, 5, &["hint: garage was lost"])?;
+    cellar.at_terminal(&explain, "", &["garage has been gone for"])?;
     Ok(Finding::count(0))
 }

@@ -1,14 +1,15 @@
-//! docs/guides/private-network.md
+//! The guides to private networks with and without a roster, and to revocations.
 
 use anyhow::{Result, ensure};
 use id_harness::Signal;
 
-use super::{Machine, machines, quote};
+use super::{Machine, machines};
 use crate::{catalog::manual, report::Finding, world::World};
 
 pub(crate) fn roster(world: &mut World) -> Result<Finding> {
     let [cellar, attic, laptop] = machines(world, ["cellar", "attic", "laptop"]);
-    let [init, invite, join, members] = manual::ROSTER.commands()?;
+    let [init, invite, join, members, promote, reusable] = manual::ROSTER.commands()?;
+    let [revoke, add, switch, remove] = manual::REVOCATION.commands()?;
     let founder = cellar.start_node(&init)?;
     founder.hear(&["founded office as cellar"])?;
     cellar.run(&invite)?;
@@ -19,16 +20,13 @@ pub(crate) fn roster(world: &mut World) -> Result<Finding> {
     attic.eventually(&members, &["cellar", " up ", "operator"])?;
     attic.eventually(&members, &["attic", " up ", "member", "by cellar"])?;
 
-    let [promote] = manual::OPERATORS.commands()?;
     cellar.await_peers("attic")?;
     cellar.run(&promote)?;
     attic.eventually(&members, &["attic", "operator"])?;
     let _stolen = attic.invite(laptop)?;
     cellar.eventually(&members, &["laptop", " up "])?;
 
-    let [revoke] = manual::REVOKE.commands()?;
-    let at_terminal = format!("echo y | script -qec {} /dev/null", quote(&revoke));
-    cellar.expect(&at_terminal, 0, &["revoked: laptop"])?;
+    cellar.at_terminal(&revoke, "y", &["revoked: laptop"])?;
     laptop.eventually("id-cli status || true", &["standing", "revoked"])?;
     cellar.run("id-cli invite --name guest")?;
     cellar.expect("id-cli revoke guest", 2, &["`id-cli revoke --invitation guest`"])?;
@@ -37,7 +35,6 @@ pub(crate) fn roster(world: &mut World) -> Result<Finding> {
     attic.eventually(show, &[&old])?;
     cellar.eventually("id-cli secret status", &[])?;
 
-    let [add, switch, remove] = manual::SECRET.commands()?;
     let node = format!("{}@{}", founder.value("node id")?, world.network().outer_addr(1));
     let list =
         |secret| format!("id-cli peers {node} --depth 0 --topic office --topic-secret {secret}");
@@ -51,13 +48,20 @@ pub(crate) fn roster(world: &mut World) -> Result<Finding> {
     cellar.run(&remove)?;
     outsider.expect(&list(&new), 0, &["attic"])?;
     ensure!(outsider.attempt(&list(&old))?.0 != Some(0), "the old secret still admits callers");
+
+    let [for_program] = manual::LIBRARIES.commands()?;
+    cellar.run(&for_program)?;
+    cellar.expect(&members, 0, &["greeter", "open"])?;
+    cellar.run(&reusable)?;
+    let _web = outsider.start_node("id-node join --file ../cellar/web.invitation")?;
+    cellar.eventually(&members, &["web-", " up ", "ephemeral"])?;
     Ok(Finding::count(0))
 }
 
 pub(crate) fn shared_secret(world: &mut World) -> Result<Finding> {
     world.mute_mdns()?;
     let [cellar, attic, garage] = machines(world, ["cellar", "attic", "garage"]);
-    let [secret, start, ticket, join] = manual::NO_ROSTER.commands()?;
+    let [secret, start, ticket, join, peers, adopt] = manual::NO_ROSTER.commands()?;
     cellar.run(&secret)?;
     let _first = cellar.start_node(&start)?;
     cellar.run(&ticket)?;
@@ -65,18 +69,25 @@ pub(crate) fn shared_secret(world: &mut World) -> Result<Finding> {
     let second = attic.start_node(&join)?;
     second.hear(&["network: ", "private"])?;
     cellar.await_peers("attic")?;
+    attic.eventually(&peers, &["cellar", " up "])?;
 
     // This node has the secret, but knows no peer until the import.
-    let [key, import] = manual::RIGHTS.commands()?;
+    let [key, import] = manual::ACCESS.commands()?;
     garage.run("cp ../cellar/secret .")?;
     let mut alone = garage.start_node(&start)?;
     let import = import.replace("NODE", &alone.value("ticket")?);
     cellar.run(&key)?;
     let id = cellar.refused_id(&import)?;
     alone.stop(Signal::SIGTERM)?;
-    let _third = garage.start_node(&format!("ID_NODE_OPERATOR={id} {start}"))?;
+    let mut third = garage.start_node(&format!("ID_NODE_OPERATOR={id} {start}"))?;
     cellar.run(&import)?;
     garage.await_peers("cellar,attic")?;
     ["secret", "ticket", "crawler.key"].into_iter().try_for_each(|it| cellar.ensure_private(it))?;
+
+    // That node does not trust the first one, so it could not follow to a roster.
+    third.stop(Signal::SIGTERM)?;
+    cellar.eventually(&peers, &["garage", " left "])?;
+    cellar.at_terminal(&adopt, "y", &["this machine is its operator"])?;
+    attic.eventually("id-cli members", &["cellar", " up ", "operator"])?;
     Ok(Finding::count(0))
 }

@@ -1,4 +1,4 @@
-//! docs/guides/services.md
+//! The guides to services and to DNS.
 
 use anyhow::{Result, ensure};
 use id_harness::Signal;
@@ -13,6 +13,7 @@ use crate::{
             ssh::{SSH, SSHD},
         },
     },
+    network::addr,
     report::Finding,
     world::World,
 };
@@ -29,26 +30,28 @@ pub(crate) fn services(world: &mut World) -> Result<Finding> {
     laptop.write("bin/ssh", &format!("#!/bin/sh\nPATH=${{PATH#*:}}\nexec {SSH} \"$@\""))?;
     laptop.run("cp ../key . && touch ssh_config")?;
 
-    let [offer, list, ssh, forward] = manual::SERVICES.commands()?;
-    cellar.run("id-node init office --no-start")?;
-    let (_server, mut client) = (cellar.start_node(&offer)?, cellar.invite(laptop)?);
+    let [offer, list, forward, curl, ssh, drain, undo, export, key, as_user] =
+        manual::SERVICES.commands()?;
+    let (_server, mut client) = (cellar.start_node("id-node init office")?, cellar.invite(laptop)?);
+    cellar.expect(&offer, 0, &["service: applied"])?;
     laptop.eventually(&list, &["ssh", "cellar", "22", "up"])?;
     laptop.eventually(&list, &["web", "cellar", "8080", "up"])?;
     laptop.expect(&format!("echo 'echo $SSH_CONNECTION' | {ssh}"), 0, &["127.0.0.1 22"])?;
     let _forward = laptop.start(&forward, "listening: 127.0.0.1:8000")?;
-    laptop.expect(GET, 0, &["200 OK"])?;
+    laptop.expect(&format!("{curl} --include"), 0, &["200 OK"])?;
 
-    let [drain, undo] = manual::DRAIN.commands()?;
     cellar.run(&drain)?;
     laptop.eventually(&list, &["web", "draining"])?;
     ensure!(laptop.attempt(GET)?.0 != Some(0), "a drained service accepts connections");
     cellar.run(&undo)?;
     laptop.eventually(GET, &["200 OK"])?;
 
+    let [serve_dns, address, instances] = manual::DNS.commands()?;
+    laptop.expect(&serve_dns, 0, &["dns: restart the node"])?;
+
     // Another user sees only the file that a system service publishes in /run.
-    let [export, key, list] = manual::SERVICE_USER.commands()?;
     let user = Machine { name: "user", ..laptop };
-    let list = format!("mount -n --bind ../laptop/run /run && {export} && {list}");
+    let list = format!("mount -n --bind ../laptop/run /run && {export} && {as_user}");
     let service = "RUNTIME_DIRECTORY=\"$HOME/run/id-node\" id-node --config id-node.toml";
     client.stop(Signal::SIGTERM)?;
     laptop.run("mkdir -p run/id-node && touch id-node.toml")?;
@@ -58,5 +61,8 @@ pub(crate) fn services(world: &mut World) -> Result<Finding> {
     laptop.write("id-node.toml", &format!("service-user = '{}'", user.refused_id(&list)?))?;
     client.signal(Signal::SIGHUP)?;
     user.eventually(&list, &["web", "cellar", "up"])?;
+
+    laptop.eventually(&address, &[&addr(1)])?;
+    laptop.eventually(&instances, &["8080 cellar.node.office.internal."])?;
     Ok(Finding::count(0))
 }

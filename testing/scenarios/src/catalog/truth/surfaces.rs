@@ -95,7 +95,7 @@ impl Surfaces {
         fs::write(world.file("hosts.sh"), HOSTS_SCRIPT)?;
         let [addresses, _, _] = readme::commands("In a script")?;
         fs::write(world.file("addresses.sh"), addresses)?;
-        fs::write(world.file("on-event.sh"), manual::WATCH.recipe("#!/bin/sh")?)?;
+        fs::write(world.file("on-event.sh"), manual::MONITORING.recipe("#!/bin/sh")?)?;
         // Lost peers stay targets only at an address that the node has confirmed.
         let is_behind_nat = world.network().addrs(DATABASE).0 != addr(DATABASE);
         until("the database is healthy", || {

@@ -2,7 +2,7 @@
 //!
 //! A hub always runs. A second operator, a server and some workers are off for months, and the first
 //! two may be cut off or restored from a backup. Clocks jump, files are damaged, and invitations expire
-//! and are replaced. The rules of docs/guides/private-network.md are checked after each day.
+//! and are replaced. The rules of docs/reference/roster.md are checked after each day.
 
 mod machine;
 
