@@ -1,12 +1,13 @@
 //! Keeps the documents true: what README says of Rust and of the library, and
 //! which documents the programs speak of.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 use anyhow::{Context, Result};
-use id_testbed::{between, project::Project};
-
-use crate::source;
+use id_testbed::{
+    between,
+    project::{Project, capture},
+};
 
 /// The document whose first example README shows.
 const EXAMPLE: &str = "crates/id-discovery/README.md";
@@ -53,14 +54,17 @@ fn not_linked<'a>(index: &str, names: &'a [String]) -> Vec<&'a str> {
     names.iter().map(String::as_str).filter(|name| !listed.contains(name)).collect()
 }
 
-/// Documents that the code, a help text for instance, sends its reader to, and that don't exist.
+/// Returns the documents that a tracked file names, and that don't exist.
 pub(crate) fn unwritten(project: &Project) -> Result<Vec<String>> {
+    // Fixtures keep the paths of their release, and this file's tests invent some.
+    let excluded = [":!crates/*/tests/released/*/*", ":!xtask/src/documents.rs"];
+    let mut grep = Command::new("git");
+    grep.current_dir(&project.root).args(["grep", "-I", "docs/", "--"]).args(excluded);
     let mut unwritten = Vec::new();
-    for path in source::rust_files(&project.root.join("crates"))? {
-        let text = fs::read_to_string(&path)?;
-        let missing = named_documents(&text).filter(|name| !project.root.join(name).exists());
-        let name = path.strip_prefix(&project.root)?.display();
-        unwritten.extend(missing.map(|document| format!("{name} speaks of {document}")));
+    for line in capture(&mut grep)?.lines() {
+        let (file, text) = line.split_once(':').context("expected FILE:TEXT from git grep")?;
+        let missing = named_documents(text).filter(|name| !project.root.join(name).exists());
+        unwritten.extend(missing.map(|document| format!("{file} names {document}")));
     }
     Ok(unwritten)
 }
@@ -72,7 +76,7 @@ fn named_documents(text: &str) -> impl Iterator<Item = &str> {
         let rest = &text[at..];
         rest[..rest.find(|c| !of_name(c)).unwrap_or(rest.len())].trim_end_matches('.')
     });
-    names.filter(|name| name.ends_with(".md") || name.ends_with(".json"))
+    names.filter(|name| [".md", ".json", ".yml"].iter().any(|suffix| name.ends_with(suffix)))
 }
 
 /// The targets of Markdown's inline links that are files and headings: no URL.
