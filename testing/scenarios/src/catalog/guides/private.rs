@@ -51,7 +51,7 @@ pub(crate) fn roster(world: &mut World) -> Result<Finding> {
 
     let [for_program] = manual::LIBRARIES.commands()?;
     cellar.run(&for_program)?;
-    cellar.expect(&members, 0, &["greeter", "open"])?;
+    cellar.eventually(&members, &["greeter", "open"])?;
     cellar.run(&reusable)?;
     let _web = outsider.start_node("id-node join --file ../cellar/web.invitation")?;
     cellar.eventually(&members, &["web-", " up ", "ephemeral"])?;
@@ -85,6 +85,7 @@ pub(crate) fn shared_secret(world: &mut World) -> Result<Finding> {
     ["secret", "ticket", "crawler.key"].into_iter().try_for_each(|it| cellar.ensure_private(it))?;
 
     // That node does not trust the first one, so it could not follow to a roster.
+    cellar.await_peers("garage")?;
     third.stop(Signal::SIGTERM)?;
     cellar.eventually(&peers, &["garage", " left "])?;
     cellar.at_terminal(&adopt, "y", &["this machine is its operator"])?;
