@@ -22,6 +22,10 @@ pub type Digest = [u8; 8];
 
 /// Records for each bucket that a caller aims for. Origin: their size equals that of all digests.
 const RECORDS_PER_BUCKET: usize = 16;
+/// The same from [`LARGE_ROSTER`] records. Origin: dozens of records are in flight while a fleet
+/// starts, and each has its whole bucket sent.
+const RECORDS_PER_FINE_BUCKET: usize = 2;
+const LARGE_ROSTER: usize = 128;
 
 fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Digest {
     let mut hasher = blake3::Hasher::new();
@@ -63,7 +67,9 @@ pub struct BucketDigests(ByteBuf);
 impl BucketDigests {
     /// Digests sorted hashes, in as many buckets as suits their number.
     pub fn new(hashes: &[RecordHash]) -> Self {
-        let n_buckets = (hashes.len() / RECORDS_PER_BUCKET).clamp(1, MAX_BUCKETS);
+        let size =
+            if hashes.len() < LARGE_ROSTER { RECORDS_PER_BUCKET } else { RECORDS_PER_FINE_BUCKET };
+        let n_buckets = (hashes.len() / size).clamp(1, MAX_BUCKETS);
         let digests = buckets(hashes, n_buckets).flat_map(Summary::digest_records);
         Self(digests.collect::<Vec<_>>().into())
     }
@@ -269,6 +275,12 @@ mod tests {
             assert!(BucketDigests::new(&more).differing(&more).is_empty());
             assert_eq!(BucketDigests::default().differing(&more).len(), more.len());
         }
+    }
+
+    #[test]
+    fn records_in_flight_cost_a_fraction_of_a_large_roster() {
+        let n_sent = BucketDigests::new(&hashes(1000)).differing(&hashes(1030)).len();
+        assert!((30..200).contains(&n_sent), "{n_sent}");
     }
 
     #[test]
