@@ -1,14 +1,17 @@
 //! Assigns the sequence numbers of this node's statements, and reserves them on disk.
+//!
+//! A run begins at the Unix time in milliseconds and then counts. Numbers that followed the clock
+//! would exhaust every reservation, even in an idle node.
 
 use std::time::Duration;
 
 use crate::core::membership::{Effect, Now, Outbox};
 
-/// How far ahead of the clock sequence numbers are reserved on disk. Origin: one small write a
-/// minute.
+/// How far beyond the start of a run sequence numbers are reserved on disk. Origin: releases up to
+/// 0.1.4 reserve this far ahead of the clock.
 const RESERVE: Duration = Duration::from_secs(60);
-/// Minimum reservation while the last number is ahead of the clock. Origin: a guess; more than a
-/// minute uses, yet small, since each restart within that minute skips this many.
+/// The size of any further reservation. Origin: an idle node uses three a day, and a restart skips
+/// no more than the clock gains in a second.
 const SPARE: u64 = 1000;
 
 /// Returns the sequence floor to use if the stored reservation is missing or was restored from a
@@ -23,20 +26,24 @@ pub(crate) fn floor_without_record(unix: Duration) -> u64 {
 pub(in crate::core::membership) struct Seq {
     pub(super) last: u64,
     reserved: u64,
+    /// The monotonic time of the first number.
+    started_at: Option<Duration>,
 }
 
 impl Seq {
     /// Continues above `floor`, the highest number that an earlier run may have used.
     pub(in crate::core::membership) fn new(floor: u64) -> Self {
-        Self { last: floor, reserved: floor }
+        Self { last: floor, reserved: floor, started_at: None }
     }
 
-    /// Returns the next number: Unix milliseconds, or the last number plus one if that is higher.
+    /// Returns the next number: the last one plus one, or the start of this run in Unix milliseconds
+    /// if that is higher. That start moves when a wrong clock is corrected.
     pub(in crate::core::membership) fn next(&mut self, now: Now, out: &mut Outbox) -> u64 {
-        self.last = millis(now.unix).max(self.last.saturating_add(1));
+        let uptime = now.mono.saturating_sub(*self.started_at.get_or_insert(now.mono));
+        let start = now.unix.saturating_sub(uptime);
+        self.last = millis(start).max(self.last.saturating_add(1));
         if self.last > self.reserved {
-            let soon = millis(now.unix.saturating_add(RESERVE));
-            self.reserved = soon.max(self.last.saturating_add(SPARE));
+            self.reserved = floor_without_record(start).max(self.last.saturating_add(SPARE));
             out.push(Effect::ReserveSeq(self.reserved));
         }
         self.last

@@ -11,6 +11,8 @@ use crate::core::membership::{
     announce::seq::{Seq, floor_without_record},
 };
 
+const START: u64 = 1_700_000_000_123;
+
 fn at(unix_millis: u64) -> Now {
     Now { mono: Duration::ZERO, unix: Duration::from_millis(unix_millis) }
 }
@@ -24,22 +26,41 @@ impl Seq {
     }
 }
 
-#[test]
-fn seq_is_unix_milliseconds() {
-    let mut seq = Seq::new(0);
-    assert_eq!(seq.next_into(at(1_700_000_000_123), &mut Vec::new()), 1_700_000_000_123);
+/// Returns the time after `uptime`, in a run that began at `START`.
+fn after(uptime: Duration) -> Now {
+    Now { mono: secs(7) + uptime, unix: Duration::from_millis(START) + uptime }
 }
 
 #[test]
-fn one_reservation_covers_a_minute() {
+fn seq_counts_from_the_start_time() {
     let mut seq = Seq::new(0);
-    let mut effects = Vec::new();
-    for second in 0..=60 {
-        seq.next_into(at(second * 1000), &mut effects);
+    let numbers = [0, 30, 86_400].map(|it| seq.next_into(after(secs(it)), &mut Vec::new()));
+    assert_eq!(numbers, [START, START + 1, START + 2]);
+}
+
+#[test]
+fn corrected_clock_moves_the_start_time() {
+    let mut seq = Seq::new(0);
+    seq.next_into(Now { unix: Duration::ZERO, ..after(secs(0)) }, &mut Vec::new());
+    assert_eq!(seq.next_into(after(secs(90)), &mut Vec::new()), START);
+}
+
+#[test]
+fn idle_node_reserves_three_times_a_day() {
+    let (mut seq, mut effects) = (Seq::new(floor_without_record(after(secs(0)).unix)), Vec::new());
+    for uptime in (0..86_400).step_by(30) {
+        seq.next_into(after(secs(uptime)), &mut effects);
     }
-    assert!(matches!(effects[..], [Effect::ReserveSeq(60_000)]), "{effects:?}");
-    seq.next_into(at(60_001), &mut effects);
-    assert_eq!(effects.len(), 2);
+    assert_eq!(effects.len(), 3, "{effects:?}");
+}
+
+#[test]
+fn floor_without_record_exceeds_the_numbers_of_a_long_run() {
+    let mut seq = Seq::new(floor_without_record(after(secs(0)).unix));
+    for uptime in (0..86_400).map(secs) {
+        let used = seq.next_into(after(uptime), &mut Vec::new());
+        assert!(used < floor_without_record(after(uptime + secs(1)).unix));
+    }
 }
 
 #[test]
