@@ -15,6 +15,7 @@
 //! | `tags` | which large tags are fetched and held |
 //! | `topics` | in which secret's topic a statement is sent, and counts |
 //! | `restart` | which of these rest while a large network restarts |
+//! | `checkpoint` | when the peers are saved for the next run |
 //! | `view` | which state is shown for each peer |
 //!
 //! [`Membership`] connects them: `topology` handles changes of the `neighbours`, and `facade` the
@@ -22,6 +23,7 @@
 //! its module.
 
 mod announce;
+mod checkpoint;
 mod config;
 mod dials;
 mod event;
@@ -59,6 +61,7 @@ pub use self::{
 };
 pub(crate) use self::{
     announce::seq::floor_without_record,
+    checkpoint::{Checkpoint, Checkpoints},
     dials::DialReason,
     event::ProbeResult,
     neighbours::FEW_NEIGHBOURS,

@@ -39,7 +39,7 @@ use crate::{
     bootstrap,
     core::{
         KeyringHint, PeerEvent, View,
-        membership::{self, DialReason, Entry, Event, News, OwnFacts},
+        membership::{self, Checkpoints, DialReason, Entry, Event, News, OwnFacts},
         overlay::{Core, Input, Output, Source},
     },
     gossip::{self, Notice, TopicCommand},
@@ -143,8 +143,9 @@ pub(crate) struct Actor {
     pub(crate) data_dir: Option<Arc<DataDir>>,
     pub(crate) published_at: Duration,
     pub(crate) save_at: Duration,
-    /// The save of the peers that is being written, if any.
-    pub(crate) saves: JoinSet<()>,
+    pub(crate) checkpoints: Checkpoints,
+    /// The save of the peers that is being written, if any. It returns whether it has succeeded.
+    pub(crate) saves: JoinSet<bool>,
     /// The sequence number to reserve on disk before the next broadcast.
     pub(crate) unreserved: Option<u64>,
     pub(crate) tasks: JoinSet<Outcome>,
@@ -218,7 +219,9 @@ impl Actor {
                 Some(found) = sources.found.recv() => self.step(found),
                 Some(ended) = self.tasks.join_next() => self.on_task_ended(ended),
                 Some(Ok(import)) = self.imports.join_next() => self.finish_import(import),
-                Some(_) = self.saves.join_next() => {}
+                Some(saved) = self.saves.join_next() => if !saved.unwrap_or(false) {
+                    self.checkpoints.on_failed();
+                },
                 Some(addr) = addrs.next() => self.on_addr(&addr),
                 () = sleep_until(deadline) => self.step(Event::Tick),
             }
@@ -492,10 +495,7 @@ impl Actor {
         self.tasks.shutdown().await;
         self.imports.shutdown().await;
         self.publish_view(self.context.clock.now().mono);
-        self.saves.join_next().await;
-        self.save_at = Duration::ZERO;
-        self.write_due().await;
-        self.saves.join_next().await;
+        self.save_last().await;
         self.step(Event::Leaving);
         self.write_due().await;
         let has_listeners = !self.members().is_isolated();

@@ -5,6 +5,7 @@ mod admission;
 mod audits;
 mod budget;
 mod challenges;
+mod checkpoints;
 mod components;
 mod detection;
 mod duplicate;

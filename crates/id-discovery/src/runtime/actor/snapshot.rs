@@ -7,7 +7,10 @@ use tracing::warn;
 
 use super::Actor;
 use crate::{
-    core::{Role, membership::News},
+    core::{
+        Role,
+        membership::{Checkpoint, News},
+    },
     rpc::operator,
 };
 
@@ -25,7 +28,7 @@ const VIEW_SIZE: usize = 4096;
 /// Number of pending events that forces a view. Origin: the capacity of a subscriber's queue.
 const MAX_PENDING_EVENTS: usize = 1024;
 
-/// Interval between saves. Origin: the state that a crash may lose.
+/// Interval between checks for changes to save. Origin: the state that a crash may lose.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Actor {
@@ -88,38 +91,53 @@ impl Actor {
         {
             warn!(%error, "cannot reserve sequence numbers: if the clock steps back, peers may ignore this node after a restart");
         }
-        let now = self.context.clock.now().mono;
-        if now >= self.save_at && self.saves.is_empty() {
-            self.save_at = now + SAVE_INTERVAL;
-            if let Some(save) = self.saving() {
-                self.saves.spawn_blocking(save);
+        let now = self.context.clock.now();
+        if now.mono >= self.save_at && self.saves.is_empty() {
+            self.save_at = now.mono + SAVE_INTERVAL;
+            if self.saves_peers()
+                && let Some(checkpoint) = self.checkpoints.take_due(self.core.membership(), now)
+            {
+                self.save(checkpoint);
             }
         }
     }
 
-    /// Returns the blocking work that saves the peers for the next run.
-    fn saving(&mut self) -> Option<impl FnOnce() + use<>> {
-        let dir = self.data_dir.clone().filter(|_| self.context.role == Role::Member)?;
-        let (tag, peers) = (self.context.network.tag(), self.members().peers_to_save());
+    /// Saves the peers at the end of the run, after any save that is under way.
+    pub(super) async fn save_last(&mut self) {
+        self.saves.join_next().await;
+        if self.saves_peers() {
+            self.save(Checkpoint::last(self.members(), self.context.clock.now()));
+            self.saves.join_next().await;
+        }
+        self.save_at = Duration::MAX;
+    }
+
+    fn saves_peers(&self) -> bool {
+        self.data_dir.is_some() && self.context.role == Role::Member
+    }
+
+    /// Writes the checkpoint on another thread.
+    fn save(&mut self, Checkpoint { peers, known }: Checkpoint) {
+        let Some(dir) = self.data_dir.clone() else { return };
+        let tag = self.context.network.tag();
         let saved_as = std::mem::replace(&mut self.saved_as, tag);
-        let now = self.context.clock.now();
-        let known = self.members().known(now.mono);
-        let known: Vec<_> = known
-            .map(|(peer, state, age)| (peer.clone(), state, now.unix.saturating_sub(age)))
-            .collect();
-        Some(move || {
+        self.saves.spawn_blocking(move || {
             if saved_as != tag {
                 dir.rename_network(saved_as, tag);
             }
+            let mut is_saved = true;
             // An isolated node's empty table must not erase the peers to rejoin through.
             if !peers.is_empty()
                 && let Err(error) = dir.save_peers_of(tag, peers)
             {
                 warn!(%error, "cannot save the peers: a restart will need a bootstrap peer");
+                is_saved = false;
             }
             if let Err(error) = dir.save_known_of(tag, known.iter().map(|it| (&it.0, it.1, it.2))) {
                 warn!(%error, "cannot save the gone peers: a restart will forget them");
+                is_saved = false;
             }
-        })
+            is_saved
+        });
     }
 }

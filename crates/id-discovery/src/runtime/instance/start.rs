@@ -24,7 +24,8 @@ use crate::{
         Counts, Role,
         keyring::Restrictions,
         membership::{
-            Effect, Event, Membership, MembershipConfig, OwnFacts, TopicPlan, floor_without_record,
+            Checkpoints, Effect, Event, Membership, MembershipConfig, OwnFacts, TopicPlan,
+            floor_without_record,
         },
         overlay::{Core, Input, Output},
     },
@@ -200,6 +201,7 @@ impl Instance {
             pending_events: Vec::new(),
             data_dir: config.data_dir,
             published_at: clock.now().mono,
+            checkpoints: Checkpoints::default(),
             saves: JoinSet::new(),
             unreserved: None,
             save_at: clock.now().mono + FIRST_SAVE,

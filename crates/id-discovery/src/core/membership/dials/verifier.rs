@@ -25,7 +25,7 @@ const IDLE_SLOWDOWN: u32 = 60;
 /// The factor once [`ENOUGH_VERIFIED`] peers have answered. Origin: 13 B/s.
 const SETTLED_SLOWDOWN: u32 = 600;
 /// Origin: an isolated node dials this many verified peers at once.
-const ENOUGH_VERIFIED: usize = 8;
+pub(in crate::core::membership) const ENOUGH_VERIFIED: usize = 8;
 
 #[derive(Debug)]
 pub(in crate::core::membership) struct Verifier {

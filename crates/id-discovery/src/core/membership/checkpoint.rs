@@ -1,0 +1,86 @@
+//! Decides when the peers are saved for the next run.
+//!
+//! A periodic announcement that repeats its predecessor is no reason to write, so the disk of an idle
+//! node can sleep.
+
+use std::{
+    hash::{BuildHasher, Hash, Hasher, RandomState},
+    time::Duration,
+};
+
+use id_proto::{PeerState, SignedAnnouncement};
+
+use super::{Membership, Now, dials::verifier::ENOUGH_VERIFIED};
+
+/// How long a checkpoint stays in use while nothing changes. Origin: 32 fsyncs a day, and 4 % of
+/// the time for which gone peers are remembered.
+const VALID_FOR: Duration = Duration::from_secs(3 * 3600);
+
+/// The peers that the next run starts with.
+#[derive(Debug)]
+pub(crate) struct Checkpoint {
+    /// The peers to rejoin through, the most reliable first.
+    pub(crate) peers: Vec<SignedAnnouncement>,
+    /// Each peer with its state and a Unix time: when it went, or until when it counts as present.
+    pub(crate) known: Vec<(SignedAnnouncement, PeerState, Duration)>,
+}
+
+impl Checkpoint {
+    /// Returns the checkpoint of a run that ends `now`.
+    pub(crate) fn last(members: &Membership, now: Now) -> Self {
+        Self::new(members, Duration::ZERO, now)
+    }
+
+    /// The run may end at any time within `valid_for`. Its present peers get the latest such time,
+    /// or the next run would take a missing one for long gone, and forget it early.
+    fn new(members: &Membership, valid_for: Duration, now: Now) -> Self {
+        let known = members.known(now.mono).map(|(peer, state, age)| {
+            let is_present = state == PeerState::Here && members.table.contains(&peer.node_id);
+            let at = if is_present { now.unix + valid_for } else { now.unix.saturating_sub(age) };
+            (peer.clone(), state, at)
+        });
+        Self { peers: members.peers_to_save(), known: known.collect() }
+    }
+}
+
+/// The record of the last checkpoint.
+#[derive(Debug, Default)]
+pub(crate) struct Checkpoints {
+    /// Its fingerprint and its Unix time.
+    last: Option<(u64, Duration)>,
+    /// Random, so that no peer can hide a change in a collision.
+    keys: RandomState,
+}
+
+impl Checkpoints {
+    /// Returns a checkpoint to save, if the last one is outdated.
+    pub(crate) fn take_due(&mut self, members: &Membership, now: Now) -> Option<Checkpoint> {
+        let new = self.fingerprint(members, now.mono);
+        if self.last.is_some_and(|(old, at)| old == new && (at..at + VALID_FOR).contains(&now.unix))
+        {
+            return None;
+        }
+        self.last = Some((new, now.unix));
+        Some(Checkpoint::new(members, VALID_FOR, now))
+    }
+
+    /// Records that the last checkpoint was not saved.
+    pub(crate) fn on_failed(&mut self) {
+        self.last = None;
+    }
+
+    /// Hashes what the next run shows of each peer, and what it needs to rejoin.
+    fn fingerprint(&self, members: &Membership, now: Duration) -> u64 {
+        let hasher = &mut self.keys.build_hasher();
+        let known = members.known(now).map(|(peer, state, _)| (peer, Some(state.as_str())));
+        for (peer, state) in known.chain(members.lost().map(|peer| (peer, None))) {
+            (peer.node_id, state, peer.network_tag, &peer.addrs, peer.failure_timeout())
+                .hash(hasher);
+            (&peer.name, &peer.agent, peer.blob_count, peer.tags()).hash(hasher);
+        }
+        // A large network verifies further peers for days.
+        let n_verified = (members.table.len() - members.table.n_unverified()).min(ENOUGH_VERIFIED);
+        (members.tag(), members.neighbours(), n_verified).hash(hasher);
+        hasher.finish()
+    }
+}
