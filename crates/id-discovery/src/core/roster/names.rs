@@ -27,7 +27,7 @@ pub(crate) struct ReservedNames {
 }
 
 impl ReservedNames {
-    pub(super) fn with_permanent(self, permanent: BTreeSet<PublicKey>) -> Self {
+    pub(crate) fn with_permanent(self, permanent: BTreeSet<PublicKey>) -> Self {
         Self { permanent: Arc::new(permanent), ..self }
     }
 
