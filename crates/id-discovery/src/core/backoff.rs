@@ -6,6 +6,19 @@ use std::time::Duration;
 pub(crate) const FIRST: Duration = Duration::from_secs(1);
 /// The longest delay. Origin: with maximum jitter, the default announce interval.
 const LONGEST: Duration = Duration::from_secs(20);
+/// The number of attempts after which a search is settled. Origin: they take about a minute.
+pub(crate) const QUICK_ATTEMPTS: u32 = 6;
+/// One in this many later attempts gets the full timeout. Origin: a guess; they add a quarter to the
+/// traffic of the others.
+pub(crate) const FULL_EVERY: u32 = 8;
+
+/// Returns whether attempt number `n` at a silent peer may end early.
+///
+/// QUIC sends a dozen full packets to each address in ten seconds, and the next attempt is a
+/// retransmission too. An occasional long one still finds a peer behind a slow path or lookup.
+pub(crate) fn is_brief(n: u32) -> bool {
+    n > QUICK_ATTEMPTS && !n.is_multiple_of(FULL_EVERY)
+}
 
 /// The retry schedule of an operation. Idle while no retry is needed.
 #[derive(Debug, Default)]

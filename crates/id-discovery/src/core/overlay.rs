@@ -5,7 +5,7 @@
 //! arguments.
 //!
 //! - An isolated node joins its [`Candidates`], a few at a time, and dials peers from its table
-//!   with a [`Backoff`].
+//!   with a [`Backoff`]. After a minute, most of these attempts are [brief](backoff::is_brief).
 //! - A node with few neighbours requests more ([`NeighbourSearch`]). It does not rejoin, because
 //!   each HyParView join changes the neighbours of up to ten other nodes.
 //! - An unheard peer is dialled at all local relays, since its last relay may be gone. After a
@@ -39,7 +39,7 @@ pub(crate) use super::{
 };
 use crate::core::{
     Bucket, Now, Rate, View,
-    backoff::{Backoff, FIRST},
+    backoff::{self, Backoff, FIRST, QUICK_ATTEMPTS},
     failure_detector::LinkCounters,
     membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason},
     reconnect::{Candidates, Connectivity},
@@ -58,11 +58,13 @@ const MAX_DIALLED_AT_FIRST: usize = 4;
 /// The last round that a search of the table starts without backoff. Origin: eight pass while the
 /// connections time out, and seven seconds then remain until the peers are reported.
 const SEARCH_ROUNDS: u32 = 15;
-/// After this many rounds, a peer that has refused this node is skipped for [`REFUSED_FOR`]. Origin:
-/// they take half a minute, in which a member would have received a new secret.
-const QUICK_ROUNDS: u32 = 6;
-/// Origin: a refusal costs both ends two handshakes, with the request for the keyring.
+/// How long a peer that has refused this node is skipped after the [`QUICK_ATTEMPTS`], in which a
+/// member would have received a new secret. Origin: a refusal costs both ends two handshakes, with
+/// the request for the keyring.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
+/// The longest gap between two rounds of brief dials. Origin: the longest pause in the packets of
+/// full ones, so a peer that returns is found as soon.
+const MAX_BRIEF_GAP: Duration = Duration::from_secs(22);
 /// The rate at which an isolated node joins peers that answered. Origin: one is enough but may
 /// vanish; each join costs up to ten nodes a neighbour.
 const JOINS: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
@@ -453,8 +455,19 @@ impl Core {
         for peer in self.candidates.take_due(now, is_heard, || self.rng.random()) {
             let (id, n_named) = (peer.id, peer.addrs.len());
             let addr = self.membership.search_addr(peer);
+            let n_tries = self.candidates.n_tries(&id);
+            let is_brief = backoff::is_brief(n_tries);
             if connectivity == Connectivity::Connected {
-                self.membership.dial(addr, DialReason::Named, now);
+                self.membership.redial(addr, DialReason::Named, is_brief, now);
+                continue;
+            }
+            // A peer that has announced itself responds to a probe, which costs less than a join.
+            if n_tries > QUICK_ATTEMPTS && self.membership.has_timed_out(&id) {
+                // A small table is dialled in every round.
+                let is_listed = self.membership.entry(&id).is_some();
+                if !is_listed || self.membership.table_size() > MAX_DIALLED {
+                    self.membership.redial(addr, DialReason::Isolated, is_brief, now);
+                }
                 continue;
             }
             // Join without a probe, since the peer may speak only gossip.
@@ -472,7 +485,7 @@ impl Core {
     fn dial_known_peers(&mut self, now: Duration) {
         let has_links = !self.membership.neighbours().is_empty();
         let max = if has_links { MAX_DIALLED_AT_FIRST } else { MAX_DIALLED };
-        let is_settled = self.isolated.n_attempts() > QUICK_ROUNDS;
+        let is_settled = self.isolated.n_attempts() > QUICK_ATTEMPTS;
         let mut sample = self.membership.rejoin_order();
         sample.retain(|entry| {
             let peer = entry.node_id();
@@ -484,8 +497,15 @@ impl Core {
         let others = sample.split_off(sample.len().min(max / 2));
         sample.extend(others.into_iter().sample(&mut self.rng, max / 2));
         let addrs = sample.into_iter().map(|entry| self.membership.dialable(&entry.announcement));
-        for addr in addrs.map(|addr| self.membership.search_addr(addr)).collect::<Vec<_>>() {
-            self.membership.dial(addr, DialReason::Isolated, now);
+        let addrs: Vec<_> = addrs.map(|addr| self.membership.search_addr(addr)).collect();
+        // Until the peers are reported, a late response still prevents that.
+        let is_brief = backoff::is_brief(self.isolated.n_attempts())
+            && addrs.iter().all(|it| self.membership.is_gone(&it.id));
+        if is_brief {
+            self.isolated.hurry(now + MAX_BRIEF_GAP);
+        }
+        for addr in addrs {
+            self.membership.redial(addr, DialReason::Isolated, is_brief, now);
         }
     }
 

@@ -225,6 +225,11 @@ impl Candidates {
         }
     }
 
+    /// Returns how often a candidate was tried in a row.
+    pub(crate) fn n_tries(&self, peer: &PublicKey) -> u32 {
+        self.peers.get(peer).map_or(0, |it| it.n_tries)
+    }
+
     /// Returns when [`Self::take_due`] should be called next, if at all.
     pub(crate) fn due(&self) -> Option<Duration> {
         let wanted = self.peers.values().filter(|it| it.is_wanted(self.connectivity));

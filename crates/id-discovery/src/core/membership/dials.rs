@@ -3,7 +3,8 @@
 //! Challenges, sweeps, verification, audits and the healer queue `(reason, peer)` with a due time.
 //! Only the queue decides when a dial starts and which budget pays. An unverified peer's address may
 //! be a third party's, so its introducer's [`Budget::Dial`] pays, and a response refunds that.
-//! Redials of lost peers share one rate. One dial serves all reasons that arise while it is in flight.
+//! Redials of lost peers share one rate, and those of long-lost ephemeral members a lower one. One
+//! dial serves all reasons that arise while it is in flight.
 //!
 //! `verifier` chooses the unverified peers to dial, and `configured` holds the bootstrap peers.
 
@@ -12,6 +13,7 @@ pub(super) mod verifier;
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
+use id_client::FailKind;
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
 use super::{
@@ -48,6 +50,8 @@ enum Limit {
     /// A probe slot, and the budget of this introducer.
     Probe(DialReason, Option<PublicKey>),
     Redial(Reverse<RetryPriority>),
+    /// The rate for ephemeral members that are presumed gone.
+    SlowRedial,
 }
 
 /// A dial in flight.
@@ -56,6 +60,8 @@ pub(crate) struct Dial {
     since: Duration,
     pub(super) reasons: Vec<DialReason>,
     pub(super) payer: Option<PublicKey>,
+    /// Whether it ends early, because the peer will be dialled again.
+    is_brief: bool,
 }
 
 impl Dial {
@@ -70,6 +76,7 @@ pub(super) struct Dials {
     pub(super) in_flight: BTreeMap<PublicKey, Dial>,
     queue: Lanes<Limit, (DialReason, PublicKey)>,
     next_redial: Duration,
+    next_slow_redial: Duration,
 }
 
 impl Dials {
@@ -98,13 +105,15 @@ impl Membership {
     pub(super) fn next_dial(&self, now: Duration) -> Option<(Duration, (DialReason, PublicKey))> {
         let probes = self.dials.in_flight.values().filter(|dial| dial.is_probe());
         let has_slot = probes.count() < self.config.max_probes;
-        let redial_at = self.dials.next_redial.max(self.detector.health().overloaded_until());
+        let [redial_at, slow_redial_at] = [self.dials.next_redial, self.dials.next_slow_redial]
+            .map(|at| at.max(self.detector.health().overloaded_until()));
         let allowed = self.dials.queue.heads().filter_map(|(due, limit, key)| {
             let (due, tokens) = match limit {
                 Limit::Probe(..) if !has_slot => return None,
                 Limit::Probe(_, Some(by)) => (due, self.budgets.left(&by, Budget::Dial, now)),
                 Limit::Probe(_, None) => (due, u32::MAX),
                 Limit::Redial(_) => (due.max(redial_at), u32::MAX),
+                Limit::SlowRedial => (due.max(slow_redial_at), u32::MAX),
             };
             (tokens > 0).then_some((due.max(now), Reverse(tokens), limit, key))
         });
@@ -120,10 +129,16 @@ impl Membership {
             let Some(entry) = self.dial_target(key, now) else { continue };
             let addr = self.dialable(&entry.announcement);
             match limit {
-                Limit::Redial(_) => {
-                    let Some(gap) = self.on_redial_due(peer, now) else { continue };
-                    self.dials.next_redial = now + gap;
-                    self.dial(self.search_addr(addr), reason, now);
+                Limit::Redial(_) if self.is_presumed_gone(&peer, now) => {
+                    self.dials.queue.insert(key, Limit::SlowRedial, now);
+                }
+                Limit::Redial(_) | Limit::SlowRedial => {
+                    let Some(redial) = self.on_redial_due(peer, now) else { continue };
+                    match limit {
+                        Limit::SlowRedial => self.dials.next_slow_redial = now + redial.gap,
+                        _ => self.dials.next_redial = now + redial.gap,
+                    }
+                    self.redial(self.search_addr(addr), reason, redial.is_brief, now);
                 }
                 // That dial may have sent its last packet before the peer returned.
                 _ if self.dial_timeout(&peer).is_some() => {
@@ -190,15 +205,38 @@ impl Membership {
         dial
     }
 
+    /// Like [`Self::dial`], for a peer that will be dialled again. A new dial ends early if `is_brief`.
+    pub(crate) fn redial(
+        &mut self,
+        mut addr: EndpointAddr,
+        reason: DialReason,
+        is_brief: bool,
+        now: Duration,
+    ) {
+        if is_brief && reason != DialReason::Lost {
+            addr.addrs
+                .extend(self.take_over_redial(addr.id, now).into_iter().flat_map(|it| it.addrs));
+        }
+        // A busy node needs longer for a handshake.
+        let is_brief =
+            is_brief && !self.dials.in_flight.contains_key(&addr.id) && !self.is_overloaded(now);
+        self.dial(addr, reason, now).is_brief |= is_brief;
+    }
+
+    /// Returns whether the peer has announced itself, and its last dial has had no response.
+    pub(crate) fn has_timed_out(&self, peer: &PublicKey) -> bool {
+        let last = self.entry(peer).map_or_else(|| self.healer.last_dial(peer), |it| it.last_dial);
+        last.is_some_and(|it| it.end.result() == Err(FailKind::Timeout))
+    }
+
     pub(crate) fn is_dialled_for(&self, peer: &PublicKey, reason: DialReason) -> bool {
         self.dials.in_flight.get(peer).is_some_and(|dial| dial.reasons.contains(&reason))
     }
 
     /// Returns the timeout of the dial in flight, if it is shorter than usual.
     pub(crate) fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
-        let Dial { reasons, since, .. } = self.dials.in_flight.get(peer)?;
-        let is_recent = reasons[0] == DialReason::Lost && self.healer.is_recent(peer, *since);
-        (is_recent || reasons[0] == DialReason::Challenged).then(|| self.step_of(peer) * 3)
+        let Dial { reasons, is_brief, .. } = self.dials.in_flight.get(peer)?;
+        (*is_brief || reasons[0] == DialReason::Challenged).then(|| self.step_of(peer) * 3)
     }
 
     /// Abandons the dials in flight after a change of path, so that peers can be dialled anew.

@@ -129,3 +129,34 @@ fn leave_follows_a_graft_of_all_neighbours() {
             < position(|it| matches!(it, Output::In(_, super::TopicOutput::Broadcast(_))))
     );
 }
+
+#[test]
+fn long_isolation_has_mostly_brief_dials_and_no_longer_pauses() {
+    let mut core = core();
+    let peer = neighbour(&mut core, false, SECOND);
+    core.handle(Input::Found { peer: peer.into(), source: Source::Remembered }, at(SECOND));
+    core.handle(Event::NeighbourDown(peer), at(SECOND));
+    let (mut dials, mut n_joins, mut ends_at) = (Vec::new(), 0, None);
+    for now in (5..5 * 3600).map(|n| n * SECOND / 5) {
+        let event = match ends_at.take_if(|end| now >= *end) {
+            Some(_) => Event::Probed { peer, answer: Err(FailKind::Timeout) },
+            None => Event::Tick,
+        };
+        for output in core.handle(event, at(now)) {
+            match output {
+                Output::Effect(Effect::Probe(_)) => {
+                    let timeout = core.membership.dial_timeout(&peer).unwrap_or(10 * SECOND);
+                    ends_at = Some(now + timeout);
+                    dials.push((now, timeout));
+                }
+                Output::In(_, TopicOutput::Join(_)) => n_joins += 1,
+                _ => {}
+            }
+        }
+    }
+    assert!(dials.iter().all(|(at, timeout)| *at > 20 * SECOND || *timeout == 10 * SECOND));
+    let n_full = dials.iter().filter(|it| it.1 == 10 * SECOND).count();
+    assert!((15..60).contains(&n_full) && dials.len() < 230, "{n_full} of {}", dials.len());
+    assert!(n_joins <= 6, "{n_joins}");
+    assert!(dials.windows(2).all(|it| it[1].0 <= it[0].0 + it[0].1 + 21 * SECOND), "{dials:?}");
+}

@@ -4,15 +4,19 @@
 //! again. These are direct dials: gossip's dial of an absent peer takes half a minute and blocks
 //! later ones. A node's interval for a peer grows with the network, so the peer receives a constant
 //! rate. Former neighbours dial more often, since they may be the only ones that can.
+//!
+//! Ephemeral members are expected to vanish. Those that stay lost share a lower rate, so they neither
+//! keep an idle node busy nor delay the dials of other peers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use id_proto::iroh_base::PublicKey;
+use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
 use crate::core::{
-    make_room,
+    backoff, make_room,
     membership::{Entry, Membership, announce::jitter, neighbours::FEW_NEIGHBOURS, table::Dialled},
     overlay::ACTIVE_VIEW,
+    roster::ReservedNames,
 };
 
 /// How long a lost peer is redialled. Origin: a guess; a machine that was off for a month is set up
@@ -21,9 +25,14 @@ pub(in crate::core::membership) const LOST_FOR: Duration = Duration::from_secs(3
 /// Minimum gap between two redials by this node; a quarter of it after a recent loss. Origin: a
 /// dial of a dead peer takes as long.
 pub(in crate::core::membership) const GAP: Duration = Duration::from_secs(10);
+/// The gap between dials of long-lost ephemeral members is [`GAP`] for each, up to this many. Origin:
+/// one dial a minute. If that many are alive in another partition, they dial once in [`GAP`] too.
+const MAX_SLOW_GAPS: usize = 6;
 /// The shortest interval for one peer. Origin: with jitter and a merge, lists are right in 45 s.
 const INTERVAL: Duration = Duration::from_secs(25);
-/// How long after a loss dials are shorter and more frequent. Origin: most outages end by then.
+/// How long the overlay's dial of a peer replaces the healer's. Origin: more than its longest pause.
+const TAKEN_OVER_FOR: Duration = Duration::from_secs(35);
+/// How long after a loss dials are more frequent. Origin: most outages end by then.
 const RECENT: Duration = Duration::from_secs(300);
 /// Later, all nodes together dial a peer once per time since its loss divided by this. Origin: after
 /// a one-day split, partitions of a few nodes should still merge within a minute.
@@ -52,12 +61,26 @@ pub(in crate::core::membership) struct LostPeer {
     /// Until this time the peer may just have changed its neighbours.
     pub(in crate::core::membership) since: Duration,
     has_left: bool,
+    /// The dials since the loss ceased to be recent.
+    n_dials: u32,
     pub(in crate::core::membership) dial_at: Duration,
     /// The result of the last dial since the loss.
     pub(in crate::core::membership) last_dial: Option<Dialled>,
 }
 
+/// A dial of a lost peer that is due.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::core::membership) struct Redial {
+    /// The time until the next dial at the same rate.
+    pub(in crate::core::membership) gap: Duration,
+    pub(in crate::core::membership) is_brief: bool,
+}
+
 impl LostPeer {
+    fn is_recent(&self, now: Duration) -> bool {
+        now < self.since + RECENT
+    }
+
     /// Returns the mean time between this node's dials, in a network of `n_nodes`.
     fn interval(&self, n_nodes: usize, now: Duration) -> Duration {
         let (each, n_neighbours) = match now.checked_sub(self.since + RECENT) {
@@ -109,10 +132,6 @@ impl PartitionHealer {
         self.0.retain(|peer, it| admits(peer) && now < until(it));
     }
 
-    pub(in crate::core::membership) fn is_recent(&self, peer: &PublicKey, now: Duration) -> bool {
-        self.0.get(peer).is_some_and(|it| now < it.since + RECENT)
-    }
-
     /// Returns whether the peer is not yet overdue, and may just have other neighbours now.
     pub(in crate::core::membership) fn expects(&self, peer: &PublicKey, now: Duration) -> bool {
         self.0.get(peer).is_some_and(|it| now < it.since)
@@ -121,6 +140,10 @@ impl PartitionHealer {
     /// Returns whether the peer was a neighbour, and has not been heard since.
     pub(in crate::core::membership) fn was_neighbour(&self, peer: &PublicKey) -> bool {
         self.0.get(peer).is_some_and(|it| it.priority == RetryPriority::Neighbour)
+    }
+
+    pub(in crate::core::membership) fn last_dial(&self, peer: &PublicKey) -> Option<Dialled> {
+        self.0.get(peer)?.last_dial
     }
 
     pub(in crate::core::membership) fn note_dial(&mut self, peer: PublicKey, dialled: Dialled) {
@@ -140,8 +163,15 @@ impl Membership {
             return;
         }
         let (peer, dial_at) = (entry.node_id(), Duration::MAX);
-        let mut new =
-            LostPeer { entry, priority, since, has_left: false, dial_at, last_dial: None };
+        let mut new = LostPeer {
+            entry,
+            priority,
+            since,
+            has_left: false,
+            n_dials: 0,
+            dial_at,
+            last_dial: None,
+        };
         if let Some(old) = self.healer.0.remove(&peer) {
             (new.priority, new.since) = (priority.max(old.priority), since.min(old.since));
             (new.dial_at, new.last_dial) = (old.dial_at, old.last_dial);
@@ -154,12 +184,38 @@ impl Membership {
         self.healer.0.insert(peer, new);
     }
 
-    /// Schedules the peer's next dial. If this one is needed, returns the gap that must follow it.
+    /// Postpones the redial of a lost peer that the overlay keeps dialling. Returns the addresses
+    /// which that dial must cover.
+    pub(in crate::core::membership) fn take_over_redial(
+        &mut self,
+        peer: PublicKey,
+        now: Duration,
+    ) -> Option<EndpointAddr> {
+        let lost = self.healer.0.get_mut(&peer)?;
+        lost.dial_at = lost.dial_at.max(now + TAKEN_OVER_FOR);
+        self.dials.queue_redial(peer, lost.priority, lost.dial_at);
+        let entry = lost.entry.clone();
+        Some(self.search_addr(self.dialable(&entry.announcement)))
+    }
+
+    /// Returns whether the peer is an ephemeral member of a roster, and has been lost for long.
+    pub(in crate::core::membership) fn is_presumed_gone(
+        &self,
+        peer: &PublicKey,
+        now: Duration,
+    ) -> bool {
+        let has_roster = self.names != ReservedNames::default();
+        self.healer.0.get(peer).is_some_and(|it| !it.is_recent(now))
+            && has_roster
+            && !self.names.is_permanent(peer)
+    }
+
+    /// Schedules the peer's next dial. Returns this one if it is needed.
     pub(in crate::core::membership) fn on_redial_due(
         &mut self,
         peer: PublicKey,
         now: Duration,
-    ) -> Option<Duration> {
+    ) -> Option<Redial> {
         let is_needed = match self.healer.is_missing(&peer) {
             // An isolated node dials the peers in its table anyway.
             true => !(self.is_isolated() && self.table.contains(&peer)),
@@ -173,6 +229,21 @@ impl Membership {
         let share = 0.8 + 0.4 * jitter::of_pair(&self.me, &peer, now);
         lost.dial_at = now + lost.interval(self.table.len() + 1, now).mul_f64(share);
         self.dials.queue_redial(peer, lost.priority, lost.dial_at);
-        is_needed.then(|| if self.healer.is_recent(&peer, now) { GAP / 4 } else { GAP })
+        if !is_needed {
+            return None;
+        }
+        if lost.is_recent(now) {
+            return Some(Redial { gap: GAP / 4, is_brief: true });
+        }
+        lost.n_dials = lost.n_dials.wrapping_add(1);
+        let is_brief = !lost.n_dials.is_multiple_of(backoff::FULL_EVERY);
+        let n_gaps = match self.is_presumed_gone(&peer, now) {
+            true => {
+                let gone = self.healer.0.keys().filter(|it| self.is_presumed_gone(it, now));
+                gone.take(MAX_SLOW_GAPS).count()
+            }
+            false => 1,
+        };
+        Some(Redial { gap: GAP * n_gaps as u32, is_brief })
     }
 }

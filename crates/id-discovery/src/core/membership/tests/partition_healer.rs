@@ -1,14 +1,17 @@
 //! Redialling and rejoining lost peers.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use id_client::FailKind;
 use id_proto::iroh_base::PublicKey;
 
 use super::fixture::{Peer, World, announced, asked_for_table, effects_of, probed, secs};
-use crate::core::membership::{
-    Effect, Event, SyncEnd,
-    liveness::healer::{GAP, LOST_FOR, MAX_LOST},
+use crate::core::{
+    membership::{
+        DialReason, Effect, Event, SyncEnd,
+        liveness::healer::{GAP, LOST_FOR, MAX_LOST},
+    },
+    roster::ReservedNames,
 };
 
 fn joined(effects: &[Effect]) -> Vec<PublicKey> {
@@ -184,6 +187,66 @@ fn lost_peers_are_dialled_in_turn_at_a_bounded_rate() {
     asked.sort();
     asked.dedup();
     assert!(asked.len() >= 3, "the same one again and again");
+}
+
+/// Runs for `time`, and returns the dials with their timeouts. Each fails at once.
+fn failed_dials(world: &mut World, time: Duration) -> Vec<(PublicKey, Option<Duration>)> {
+    let (end, mut dials) = (world.now.mono + time, Vec::new());
+    while world.now.mono < end {
+        for peer in probed(&effects_of(world.run_for(secs(1)))) {
+            dials.push((peer, world.node.dial_timeout(&peer)));
+            world.handle(Event::Probed { peer, answer: Err(FailKind::Timeout) });
+        }
+    }
+    dials
+}
+
+#[test]
+fn most_dials_of_a_long_lost_peer_are_brief() {
+    let (mut world, _) = with_lost_neighbour();
+    failed_dials(&mut world, secs(600));
+    let dials = failed_dials(&mut world, secs(3600));
+    let n_full = dials.iter().filter(|(_, timeout)| timeout.is_none()).count();
+    assert!(dials.len() > 120 && n_full.abs_diff(dials.len() / 8) <= 1, "{dials:?}");
+}
+
+#[test]
+fn repeated_dials_of_a_named_peer_replace_its_redials() {
+    let (mut world, peer) = with_lost_neighbour();
+    failed_dials(&mut world, secs(600));
+    for _ in 0..20 {
+        world.node.redial(peer.id().into(), DialReason::Named, true, world.now.mono);
+        assert_eq!(probed(&world.take_effects()), [peer.id()]);
+        world.handle(Event::Probed { peer: peer.id(), answer: Err(FailKind::Timeout) });
+        assert_eq!(failed_dials(&mut world, secs(30)), []);
+    }
+    assert_eq!(failed_dials(&mut world, secs(10)).len(), 1);
+}
+
+#[test]
+fn departed_ephemeral_members_share_one_dial_a_minute() {
+    let (mut world, server) = (World::settled(), Peer::new(99).id());
+    world.node.reserve_names(ReservedNames::default().with_permanent([server].into()), world.now);
+    let lose = |world: &mut World, seed| {
+        let mut peer = Peer::new(seed);
+        world.meet(&mut peer);
+        world.handle(Event::NeighbourUp(peer.id()));
+        world.handle(Event::NeighbourDown(peer.id()));
+    };
+    (1..=30).for_each(|seed| lose(&mut world, seed));
+    failed_dials(&mut world, secs(480));
+    let dials = failed_dials(&mut world, secs(1800));
+    let peers: BTreeSet<_> = dials.iter().map(|it| it.0).collect();
+    assert_eq!((dials.len(), peers.len()), (30, 30));
+
+    // Neither a new loss nor a permanent member waits for them.
+    [98, 99].into_iter().for_each(|seed| lose(&mut world, seed));
+    failed_dials(&mut world, secs(200));
+    let n_dials = |world: &mut World, peer, time| {
+        failed_dials(world, secs(time)).iter().filter(|it| it.0 == peer).count()
+    };
+    assert!(n_dials(&mut world, Peer::new(98).id(), 60) >= 2);
+    assert!(n_dials(&mut world, server, 600) >= 20);
 }
 
 #[test]
