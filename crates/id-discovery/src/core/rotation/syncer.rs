@@ -224,7 +224,11 @@ impl Syncer {
         now: Duration,
     ) {
         let n_present = if view.isolated { 0 } else { view.entries.len() };
-        let company = Company { n_present, n_absent: view.n_absent() };
+        // Only an operator changes the secret, so departed workers alone are no reason to poll.
+        let is_here = |id: &PublicKey| *id == secrets.me() || view.entry(id).is_some();
+        let has_operators = secrets.roster().is_some_and(|it| it.operators().iter().all(is_here));
+        let n_absent = if has_operators { 0 } else { view.n_absent() };
+        let company = Company { n_present, n_absent };
         self.schedule.observe(company, now, self.rng.random());
         let random = self.rng.random();
         let neighbour = || view.neighbours.iter().copied().choose(&mut self.rng);
@@ -342,10 +346,17 @@ fn known(view: &View) -> impl Iterator<Item = EndpointAddr> {
 
 #[cfg(test)]
 mod tests {
-    use id_proto::{Network, iroh_base::SecretKey};
+    use id_proto::{Network, PeerState, iroh_base::SecretKey, roster::RosterChange};
 
     use super::*;
-    use crate::{core::keyring::ActiveNetworks, rpc::synthetic::responder, testing::announcement};
+    use crate::{
+        core::{
+            keyring::{ActiveNetworks, SigningKeys},
+            membership::{Membership, MembershipConfig, OwnFacts},
+        },
+        rpc::synthetic::responder,
+        testing::announcement,
+    };
 
     #[test]
     fn joiner_of_a_large_network_polls_only_bootstrap_peers_and_absent_ones() {
@@ -363,5 +374,35 @@ mod tests {
         let polled: BTreeSet<_> =
             syncer.take_jobs(&secrets, now).iter().map(|it| it.peer.id).collect();
         assert_eq!(polled, [inviter, absent].into());
+    }
+
+    #[test]
+    fn departed_members_are_polled_only_while_an_operator_is_absent() {
+        let key = |seed| SecretKey::from_bytes(&[seed; 32]);
+        let (id, signed) = (|seed| key(seed).public(), |seed| announcement(&key(seed)));
+        let now = Now { mono: Duration::ZERO, unix: Duration::from_secs(1_800_000_000) };
+        let network = Network::derive("office", "first").unwrap();
+        let facts = OwnFacts { name: None, blob_count: 0, addrs: Vec::new() };
+        let (mut members, _) =
+            Membership::new(key(0), MembershipConfig::new(&network), facts, 0, now);
+        let lost = (2..6).map(|seed| (signed(seed), PeerState::Lost, Duration::ZERO));
+        members.begin_with_known(lost.collect(), true, now);
+        let entries = responder(signed(0), vec![signed(1)]).view.borrow().entries.clone();
+        let view = View { entries, isolated: false, ..members.view() };
+
+        let n_polls = |operator| {
+            let networks = ActiveNetworks { used: network.clone(), accepted: Vec::new() };
+            let mut secrets = Secrets::new(id(0), networks, [id(100)].into(), Default::default());
+            let keys = SigningKeys { identity: key(0), operator: Some(key(100)) };
+            let adopt = RosterChange::Adopt((0..6).map(|seed| (id(seed), None)).collect());
+            for change in [adopt, RosterChange::AddOperator(id(operator))] {
+                secrets.change_roster(&change, &keys, "second".to_owned(), now.unix).unwrap();
+            }
+            let mut syncer = Syncer::new(Vec::new(), 1, Duration::ZERO);
+            (0..300).for_each(|secs| syncer.poll(&secrets, &view, &[], Duration::from_secs(secs)));
+            syncer.n_polls
+        };
+        assert_eq!(n_polls(1), 1, "the poll at the start");
+        assert!(n_polls(2) > 5);
     }
 }
