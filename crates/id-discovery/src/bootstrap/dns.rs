@@ -30,7 +30,7 @@ pub(crate) use self::txt::peers_in;
 use self::{
     lookup::{Lookup, Query, Records},
     probe::ProbeError,
-    schedule::{Schedule, Task},
+    schedule::{ProbeKind, Schedule, Task},
 };
 use super::{Channel, Config, DISABLED, Report, Resolver};
 use crate::{
@@ -148,18 +148,21 @@ impl Driver {
         self.schedule.set_isolated(view.isolated, now);
         for task in self.schedule.poll(now, |peer| view.hears(peer, now)) {
             let (lookup, context) = (self.lookup.clone(), context.clone());
-            let is_busy = matches!(&task, Task::Probe(addr) if self.schedule.is_busy(addr));
-            self.tasks.spawn(async move {
-                match task {
-                    Task::Lookup(query) => {
-                        let result = lookup.resolve(&query).await;
+            match task {
+                Task::Lookup(query) => {
+                    let version = self.schedule.only_version(&query);
+                    self.tasks.spawn(async move {
+                        let result = lookup.resolve(&query, version).await;
                         Outcome::Lookup(query, result)
-                    }
-                    Task::Probe(addr) => {
-                        Outcome::Probe(addr, identify(&context, addr, is_busy).await)
-                    }
+                    })
                 }
-            });
+                Task::Probe(addr) => {
+                    let kind = self.schedule.probe_kind(&addr);
+                    self.tasks.spawn(async move {
+                        Outcome::Probe(addr, identify(&context, addr, kind).await)
+                    })
+                }
+            };
         }
     }
 
@@ -274,11 +277,13 @@ impl Driver {
 async fn identify(
     context: &Context,
     addr: SocketAddr,
-    is_busy: bool,
+    kind: ProbeKind,
 ) -> Result<PublicKey, ProbeError> {
-    let id = match is_busy {
-        true => probe::server_key(&context.endpoint, addr).await?,
-        false => probe::node_key(context, addr).await?,
+    let id = match kind {
+        ProbeKind::Full => probe::node_key(context, addr).await?,
+        ProbeKind::Busy => probe::server_key(&context.endpoint, addr).await?,
+        ProbeKind::BriefKey => probe::server_key_briefly(&context.endpoint, addr).await?,
+        ProbeKind::Brief => probe::node_key_briefly(context, addr).await?,
     };
     if id == context.endpoint.id() || is_member_at(context, &id, addr) {
         return Ok(id);

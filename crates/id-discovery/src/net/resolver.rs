@@ -10,6 +10,7 @@ pub(crate) mod records;
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::LazyLock,
     time::Duration,
 };
 
@@ -30,6 +31,26 @@ const N0_DOMAIN: &str = ".iroh.link";
 /// Whether `getaddrinfo` is musl's.
 const IS_MUSL: bool = cfg!(target_env = "musl");
 
+/// A version of the Internet Protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum IpVersion {
+    V4,
+    V6,
+}
+
+impl IpVersion {
+    pub(crate) fn of(ip: IpAddr) -> Self {
+        if ip.is_ipv4() { Self::V4 } else { Self::V6 }
+    }
+}
+
+/// Returns the current addresses of one version, which takes half the queries of an endpoint's lookup.
+pub(crate) async fn lookup_version(host: &str, version: IpVersion) -> Result<Vec<IpAddr>, String> {
+    static CALLS: LazyLock<AddressCache> = LazyLock::new(AddressCache::default);
+    CALLS.clear();
+    CALLS.lookup(host, Some(version)).await
+}
+
 /// Resolves `HOST:PORT` by the rules that endpoints follow.
 pub async fn lookup_host(host_port: &str) -> io::Result<Vec<SocketAddr>> {
     let parts =
@@ -38,7 +59,7 @@ pub async fn lookup_host(host_port: &str) -> io::Result<Vec<SocketAddr>> {
     let Some((host, port)) = parts.filter(|(host, _)| IS_MUSL && !host.starts_with('[')) else {
         return Ok(tokio::net::lookup_host(host_port).await?.collect());
     };
-    let ips = records::addresses(host).await.map_err(io::Error::other)?;
+    let ips = records::addresses(host, None).await.map_err(io::Error::other)?;
     if ips.is_empty() {
         return Err(io::Error::other("no such host"));
     }
@@ -111,7 +132,7 @@ impl Resolver for SystemResolver {
         let v4 = |ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None };
         let system = self
             .addresses
-            .lookup(&host)
+            .lookup(&host, None)
             .map_ok(move |ips| ips.into_iter().filter_map(v4).collect());
         self.lookup(host, system, |public, host| {
             async move { Ok(boxed(public.lookup_ipv4(host, TIMEOUT).await?.filter_map(v4))) }
@@ -123,7 +144,7 @@ impl Resolver for SystemResolver {
         let v6 = |ip| if let IpAddr::V6(ip) = ip { Some(ip) } else { None };
         let system = self
             .addresses
-            .lookup(&host)
+            .lookup(&host, None)
             .map_ok(move |ips| ips.into_iter().filter_map(v6).collect());
         self.lookup(host, system, |public, host| {
             async move { Ok(boxed(public.lookup_ipv6(host, TIMEOUT).await?.filter_map(v6))) }

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     fmt,
     hash::{BuildHasher, RandomState},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::LazyLock,
 };
 
@@ -16,12 +16,13 @@ use id_proto::{
 };
 use iroh::{Endpoint, dns::DnsResolver};
 use rand::seq::SliceRandom;
+use tokio::time::timeout;
 
 use super::txt;
 use crate::net::{
     HostConfig,
     hosts::{LOOKUP_TIMEOUT, lookup_ips, records},
-    resolver::records::srv,
+    resolver::{IpVersion, lookup_version, records::srv},
 };
 
 /// Maximum number of peers, SRV targets or addresses taken from one name. Origin: HyParView's
@@ -96,21 +97,42 @@ impl Lookup {
     }
 
     /// Resolves `query`, bypassing the endpoint's cache, which keeps negative responses for up to
-    /// an hour.
-    pub(super) async fn resolve(&self, query: &Query) -> Result<Records, String> {
+    /// an hour. If a host has addresses of the `only` version, the other may be left out.
+    pub(super) async fn resolve(
+        &self,
+        query: &Query,
+        only: Option<IpVersion>,
+    ) -> Result<Records, String> {
         let resolver = self.endpoint.dns_resolver().map_err(|error| error.to_string())?;
         if query.uses_dns() {
             resolver.clear_cache();
         }
         match query {
-            Query::Host(seed) => self.host(resolver, seed).await,
+            Query::Host(seed) => self.host(resolver, seed, only).await,
             Query::Any(name) => self.any(resolver, name).await,
         }
     }
 
-    async fn host(&self, resolver: &DnsResolver, seed: &Seed) -> Result<Records, String> {
+    async fn host(
+        &self,
+        resolver: &DnsResolver,
+        seed: &Seed,
+        only: Option<IpVersion>,
+    ) -> Result<Records, String> {
         let port = seed.host.port().unwrap_or(self.default_port);
-        let addrs = socket_addrs(resolver, seed.host.host(), port).await?;
+        let (host, mut addrs) = (seed.host.host(), Vec::new());
+        if let Some(version) = only.filter(|_| self.uses_system_dns && seed.host.ip().is_none())
+            && let Ok(Ok(ips)) = timeout(LOOKUP_TIMEOUT, lookup_version(host, version)).await
+        {
+            let usable = ips
+                .iter()
+                .map(IpAddr::to_canonical)
+                .filter(|ip| !ip.is_unspecified() && !ip.is_multicast());
+            addrs.extend(usable.map(|ip| SocketAddr::new(ip, port)));
+        }
+        if addrs.is_empty() {
+            addrs = socket_addrs(resolver, host, port).await?;
+        }
         let mut records = self.usable(addrs, "no A or AAAA record");
         if let Some(id) = seed.id.filter(|_| !records.addrs.is_empty()) {
             let addrs = records.addrs.drain(..).take(MAX_ADDRS).map(TransportAddr::Ip);

@@ -85,6 +85,6 @@ pub async fn check_names(
 }
 
 async fn non_empty(lookup: &Lookup, query: &Query) -> Result<Records, String> {
-    let mut records = lookup.resolve(query).await?;
+    let mut records = lookup.resolve(query, None).await?;
     records.why_empty.take().map_or(Ok(records), Err)
 }

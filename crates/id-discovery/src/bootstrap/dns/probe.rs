@@ -8,12 +8,14 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey},
 };
 use iroh::Endpoint;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::net::{Context, admission::request_proof};
 
 /// Delay before a silent address is also knocked at. Origin: QUIC's first retransmission.
 const KNOCK_DELAY: Duration = Duration::from_secs(1);
+/// Timeout of each step of a brief probe. Origin: it ends before that retransmission.
+const BRIEF_TIMEOUT: Duration = Duration::from_millis(900);
 /// Timeout of the authentication. Origin: two round trips and two retransmissions.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -27,6 +29,27 @@ pub(super) async fn node_key(context: &Context, addr: SocketAddr) -> Result<Publ
         key = server_key(&context.endpoint, addr) => key,
         key = knock => Ok(key),
     }
+}
+
+/// Like [`server_key`], without retransmissions.
+pub(super) async fn server_key_briefly(
+    endpoint: &Endpoint,
+    addr: SocketAddr,
+) -> Result<PublicKey, ProbeError> {
+    timeout(BRIEF_TIMEOUT, server_key(endpoint, addr)).await.unwrap_or(Err(ProbeError::NoResponse))
+}
+
+/// Like [`node_key`], without retransmissions.
+pub(super) async fn node_key_briefly(
+    context: &Context,
+    addr: SocketAddr,
+) -> Result<PublicKey, ProbeError> {
+    let key = server_key_briefly(&context.endpoint, addr).await;
+    if key != Err(ProbeError::NoResponse) {
+        return key;
+    }
+    let knock = context.addresses.knocks.request(&context.endpoint, addr);
+    timeout(BRIEF_TIMEOUT, knock).await.map_err(|_| ProbeError::NoResponse)
 }
 
 /// Verifies that the node `id` at `addr` is a member of `network`.

@@ -14,13 +14,22 @@ use super::{
     lookup::{Query, Records},
     probe::ProbeError,
 };
-use crate::core::{Bucket, Rate, with_jitter};
+use crate::{
+    core::{Bucket, Rate, backoff, with_jitter},
+    net::resolver::IpVersion,
+};
 
 /// First retry delay; it doubles with each attempt. Origin: nodes that start together appear within
 /// a second.
 const FIRST_DELAY: Duration = Duration::from_millis(500);
 /// Maximum lookup interval of a node without neighbours. Origin: the TTL of Kubernetes' records.
 const ISOLATED_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of lookups after which that node slows down. Origin: they take a minute.
+const QUICK_LOOKUPS: u32 = 16;
+/// Its lookup interval from then on, and the random extra. Origin: a hub at a new address is used
+/// within 30 s.
+const WAITING_INTERVAL: Duration = Duration::from_secs(20);
+const WAITING_SPREAD: Duration = Duration::from_secs(4);
 /// Maximum lookup interval of a node with neighbours. Origin: partitions merge within a minute of a
 /// record's change.
 const CONNECTED_INTERVAL: Duration = Duration::from_secs(30);
@@ -47,6 +56,18 @@ pub(super) enum Task {
     Probe(SocketAddr),
 }
 
+/// How an address is probed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ProbeKind {
+    Full,
+    /// Without a knock: silence means overload here, not a firewall.
+    Busy,
+    /// Without retransmissions: the address has long been silent.
+    Brief,
+    /// Without a knock either: the node that was there is redialled from the endpoint's own port.
+    BriefKey,
+}
+
 #[derive(Debug)]
 pub(super) struct Schedule {
     me: PublicKey,
@@ -71,6 +92,8 @@ struct Target {
     result: Option<Result<PublicKey, ProbeError>>,
     /// Whether a handshake from another port than the endpoint's was refused, and so got through.
     has_refused: bool,
+    /// Whether a member has ever responded at the address.
+    had_member: bool,
     timer: Timer,
 }
 
@@ -203,6 +226,9 @@ impl Schedule {
             (false, true) => SETTLED_INTERVAL,
         };
         name.timer.finish(now, max, &mut self.rng);
+        if self.is_isolated && name.timer.n_attempts > QUICK_LOOKUPS {
+            name.timer.due = now + WAITING_INTERVAL + WAITING_SPREAD.mul_f64(self.rng.random());
+        }
         let mut due = now;
         for addr in &name.records.addrs {
             if let Entry::Vacant(entry) = self.targets.entry(*addr) {
@@ -223,6 +249,7 @@ impl Schedule {
             // A refusal costs a busy node little, and it may soon have time.
             let is_waiting = self.is_isolated && result == Err(ProbeError::Refused);
             target.has_refused = result.is_err() && (target.has_refused || is_waiting);
+            target.had_member |= result.is_ok();
             target.result = Some(result);
             let linear = FIRST_DELAY * target.timer.n_attempts.saturating_add(1);
             let max = if is_waiting { linear.min(PROBE_INTERVAL / 2) } else { PROBE_INTERVAL };
@@ -230,9 +257,31 @@ impl Schedule {
         }
     }
 
-    /// Returns whether silence at `addr` means overload, not a firewall.
-    pub(super) fn is_busy(&self, addr: &SocketAddr) -> bool {
-        self.targets.get(addr).is_some_and(|target| target.has_refused)
+    pub(super) fn probe_kind(&self, addr: &SocketAddr) -> ProbeKind {
+        match self.targets.get(addr) {
+            Some(Target { has_refused: true, .. }) => ProbeKind::Busy,
+            Some(Target {
+                result: Some(Err(ProbeError::NoResponse)), timer, had_member, ..
+            }) if backoff::is_brief(timer.n_attempts) => {
+                if *had_member {
+                    ProbeKind::BriefKey
+                } else {
+                    ProbeKind::Brief
+                }
+            }
+            _ => ProbeKind::Full,
+        }
+    }
+
+    /// Returns the only IP version that the next lookup needs to query, if any. A host that has long
+    /// had addresses of one version rarely gains the other.
+    pub(super) fn only_version(&self, query: &Query) -> Option<IpVersion> {
+        let Name { records, error, timer } = self.names.get(query)?;
+        let addrs = records.peers.iter().flat_map(EndpointAddr::ip_addrs).chain(&records.addrs);
+        let mut versions = addrs.map(|addr| IpVersion::of(addr.ip()));
+        let first = versions.next()?;
+        let is_routine = error.is_none() && backoff::is_brief(timer.n_attempts);
+        (is_routine && versions.all(|it| it == first)).then_some(first)
     }
 
     /// Returns the peers that the names lead to, without this node.
@@ -352,13 +401,73 @@ mod tests {
     fn lookup_interval_depends_on_need() {
         let txt = Records { peers: vec![id(1).into()], ..Records::default() };
         for (mut schedule, records, secs) in [
-            (isolated(), Records::default(), 5..8),
+            (isolated(), Records::default(), 20..24),
             (connected(), Records::default(), 30..45),
             (connected(), records(1..2), 30..45),
             (connected(), txt, 300..900),
         ] {
             let (gap, _) = run(&mut schedule, || records.clone(), |_| Ok(id(1)));
             assert!(secs.contains(&gap.as_secs()), "{gap:?}");
+        }
+    }
+
+    #[test]
+    fn isolated_node_looks_up_often_in_its_first_minute() {
+        let (mut schedule, mut now) = (isolated(), START);
+        while now < Duration::from_secs(45) {
+            assert_eq!(schedule.poll(now, |_| false), [Task::Lookup(query())]);
+            schedule.on_lookup(&query(), Ok(Records::default()), now, |_| false);
+            let last = std::mem::replace(&mut now, schedule.deadline().unwrap());
+            assert!(now - last < Duration::from_secs(8), "at {now:?}");
+        }
+    }
+
+    #[test]
+    fn host_that_stays_off_costs_few_queries_and_full_probes() {
+        for mut schedule in [isolated(), connected()] {
+            let (mut now, mut n_queries, mut kinds) = (START, 0, Vec::new());
+            while now < 24 * HOUR {
+                for task in schedule.poll(now, |_| false) {
+                    match task {
+                        Task::Lookup(query) => {
+                            n_queries += schedule.only_version(&query).map_or(2, |_| 1);
+                            schedule.on_lookup(&query, Ok(records(1..2)), now, |_| false);
+                        }
+                        Task::Probe(addr) => {
+                            kinds.push(schedule.probe_kind(&addr));
+                            schedule.on_probe(addr, Err(ProbeError::NoResponse), now);
+                        }
+                    }
+                }
+                now = now.max(schedule.deadline().unwrap());
+            }
+            assert!(n_queries < 5000, "{n_queries}");
+            assert_eq!(kinds[..6], [ProbeKind::Full; 6]);
+            let n_full = kinds.iter().filter(|it| **it == ProbeKind::Full).count();
+            assert!((kinds.len() / 9..kinds.len() / 7).contains(&n_full), "{n_full}");
+        }
+    }
+
+    #[test]
+    fn former_member_gets_no_knock_in_a_brief_probe() {
+        let mut schedule = connected();
+        schedule.on_lookup(&query(), Ok(records(1..3)), START, |_| false);
+        schedule.on_probe(addr(1), Ok(id(1)), START);
+        for port in [1, 2].repeat(10) {
+            schedule.on_probe(addr(port), Err(ProbeError::NoResponse), START);
+        }
+        let kinds = [1, 2].map(|port| schedule.probe_kind(&addr(port)));
+        assert_eq!(kinds, [ProbeKind::BriefKey, ProbeKind::Brief]);
+    }
+
+    #[test]
+    fn host_with_both_ip_versions_is_looked_up_in_full() {
+        let mut both = records(1..2);
+        both.addrs.push("[fd00::1]:1".parse().unwrap());
+        let mut schedule = connected();
+        for _ in 0..20 {
+            schedule.on_lookup(&query(), Ok(both.clone()), START, |_| true);
+            assert_eq!(schedule.only_version(&query()), None);
         }
     }
 

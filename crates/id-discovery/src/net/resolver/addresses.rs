@@ -10,10 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dns_lookup::LookupErrorKind;
+use dns_lookup::{AddrFamily, AddrInfoHints, LookupErrorKind, SockType, getaddrinfo};
 use tokio::sync::{Semaphore, watch};
 
-use super::{IS_MUSL, records};
+use super::{IS_MUSL, IpVersion, records};
 
 /// Maximum number of running calls, each of which blocks a thread. Origin: all seeds and the
 /// targets of two SRV names.
@@ -24,6 +24,8 @@ const MAX_NAMES: usize = 1024;
 /// server, and retries within this time.
 const LIFETIME: Duration = Duration::from_secs(30);
 
+/// A name, and the only IP version to look up, if any.
+type Question = (String, Option<IpVersion>);
 /// The addresses of a name, which are none if it does not exist; or the reason for a failure.
 type Addresses = Result<Vec<IpAddr>, String>;
 /// The result of a call and its time, once it has ended.
@@ -32,7 +34,7 @@ type Call = watch::Receiver<Option<(Addresses, Instant)>>;
 /// The running calls and recent results.
 #[derive(Debug)]
 pub(super) struct AddressCache {
-    calls: Mutex<BTreeMap<String, Call>>,
+    calls: Mutex<BTreeMap<Question, Call>>,
     threads: Arc<Semaphore>,
 }
 
@@ -53,15 +55,19 @@ impl AddressCache {
         self.lock().retain(|_, call| call.borrow().is_none());
     }
 
-    pub(super) fn lookup(&self, host: &str) -> impl Future<Output = Addresses> + use<> {
-        let call = self.call(host);
+    pub(super) fn lookup(
+        &self,
+        host: &str,
+        only: Option<IpVersion>,
+    ) -> impl Future<Output = Addresses> + use<> {
+        let call = self.call((host.to_owned(), only));
         async move {
             let ended = call?.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
             ended.ok_or("the resolver's thread has ended")?.0
         }
     }
 
-    fn call(&self, host: &str) -> Result<Call, String> {
+    fn call(&self, question: Question) -> Result<Call, String> {
         let mut calls = self.lock();
         let has_room = calls.len() < MAX_NAMES;
         calls.retain(|_, call| match &*call.borrow() {
@@ -69,35 +75,63 @@ impl AddressCache {
             Some((Err(_), _)) => false,
             None => call.has_changed().is_ok(),
         });
-        if let Some(call) = calls.get(host) {
+        if let Some(call) = calls.get(&question) {
             return Ok(call.clone());
         }
         let permit = self.threads.clone().try_acquire_owned().map_err(|_| "too many lookups")?;
-        let ((result, call), name) = (watch::channel(None), host.to_owned());
+        let ((result, call), (name, only)) = (watch::channel(None), question.clone());
         // A call cannot be cancelled, and a runtime waits for its own threads when it is dropped.
         let thread = std::thread::Builder::new().name("getaddrinfo".to_owned()).spawn(move || {
-            result.send_replace(Some((resolve(&name), Instant::now())));
+            result.send_replace(Some((resolve(&name, only), Instant::now())));
             drop(permit);
         });
         thread.map_err(|error| error.to_string())?;
-        Ok(calls.entry(host.to_owned()).or_insert(call).clone())
+        Ok(calls.entry(question).or_insert(call).clone())
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Call>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Question, Call>> {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn resolve(host: &str) -> Addresses {
+fn resolve(host: &str, only: Option<IpVersion>) -> Addresses {
     if IS_MUSL {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        return runtime.map_err(|error| error.to_string())?.block_on(records::addresses(host));
+        return runtime
+            .map_err(|error| error.to_string())?
+            .block_on(records::addresses(host, only));
     }
-    match dns_lookup::lookup_host(host) {
-        Ok(ips) => Ok(ips.collect()),
+    let result = match only {
+        None => dns_lookup::lookup_host(host).map(Iterator::collect),
+        Some(version) => {
+            let family =
+                if version == IpVersion::V4 { AddrFamily::Inet } else { AddrFamily::Inet6 };
+            let (address, socktype) = (family.into(), SockType::Stream.into());
+            let hints = AddrInfoHints { address, socktype, ..AddrInfoHints::default() };
+            let found = getaddrinfo(Some(host), None, Some(hints));
+            found.map(|all| all.flatten().map(|it| it.sockaddr.ip()).collect())
+        }
+    };
+    match result {
+        Ok(ips) => Ok(ips),
         Err(error) => match error.kind() {
             LookupErrorKind::NoName | LookupErrorKind::NoData => Ok(Vec::new()),
             _ => Err(std::io::Error::from(error).to_string()),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn lookup_of_one_version_omits_the_other() {
+        let cache = AddressCache::default();
+        for (host, version) in [("127.0.0.1", IpVersion::V4), ("::1", IpVersion::V6)] {
+            assert_eq!(cache.lookup(host, Some(version)).await, Ok(vec![host.parse().unwrap()]));
+        }
+        let other = cache.lookup("127.0.0.1", Some(IpVersion::V6)).await;
+        assert!(other.unwrap_or_default().iter().all(IpAddr::is_ipv6));
     }
 }

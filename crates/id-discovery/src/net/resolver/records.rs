@@ -12,6 +12,7 @@ use iroh::dns::TxtRecordData;
 use n0_dns_resolver::{DnsProtocol, DnsResolver, Error, Nameserver, SrvRecordData};
 use tokio::time::timeout;
 
+use super::IpVersion;
 use crate::net::interfaces::interface_index;
 
 const PORT: u16 = 53;
@@ -22,14 +23,12 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 const OTHER_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the addresses of `name` in the hosts file, or else in DNS. IPv4 comes first.
-pub(super) async fn addresses(name: &str) -> Result<Vec<IpAddr>, String> {
-    if let Ok(ip) = name.parse() {
-        return Ok(vec![ip]);
-    }
-    let mut ips = in_hosts(&read("/etc/hosts"), name);
+pub(super) async fn addresses(name: &str, only: Option<IpVersion>) -> Result<Vec<IpAddr>, String> {
+    let mut ips = name.parse().map_or_else(|_| in_hosts(&read("/etc/hosts"), name), |ip| vec![ip]);
     if ips.is_empty() {
-        ips = lookup(name, both_versions).await?;
+        ips = lookup(name, |server, name| query_addresses(server, name, only)).await?;
     }
+    ips.retain(|ip| only.is_none_or(|version| version == IpVersion::of(*ip)));
     ips.sort_by_key(IpAddr::is_ipv6);
     Ok(ips)
 }
@@ -43,13 +42,20 @@ fn in_hosts(text: &str, name: &str) -> Vec<IpAddr> {
     text.lines().filter_map(address).collect()
 }
 
-/// Queries A and AAAA. The failure of one does not void the addresses of the other.
-async fn both_versions(server: DnsResolver, name: String) -> Result<Vec<IpAddr>, Error> {
+/// Queries A and AAAA, or `only` one. The failure of one does not void the addresses of the other.
+async fn query_addresses(
+    server: DnsResolver,
+    name: String,
+    only: Option<IpVersion>,
+) -> Result<Vec<IpAddr>, Error> {
     fn widen(ips: Vec<impl Into<IpAddr>>) -> Vec<IpAddr> {
         ips.into_iter().map(Into::into).collect()
     }
     let v4 = server.lookup_ipv4(name.clone()).map_ok(widen).boxed();
     let v6 = server.lookup_ipv6(name).map_ok(widen).boxed();
+    if let Some(version) = only {
+        return if version == IpVersion::V4 { v4.await } else { v6.await };
+    }
     match select(v4, v6).await.factor_first() {
         (Ok(mut ips), other) if !ips.is_empty() => {
             ips.extend(timeout(OTHER_VERSION_TIMEOUT, other).await.into_iter().flatten().flatten());
