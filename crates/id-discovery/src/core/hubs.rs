@@ -314,6 +314,15 @@ impl Known {
         !self.pace.gap.is_zero()
     }
 
+    /// Returns whether the hub has long been silent, to both the checks and the membership. The latter
+    /// redials it by UDP, and its return causes a new check.
+    pub(crate) fn is_off(&self) -> bool {
+        self.state == HubState::Unreachable
+            && self.interval == MAX_BACKOFF
+            && self.candidate.is_in_doubt
+            && !self.relays()
+    }
+
     fn hurry(&mut self, now: Duration) {
         let at = self.free_at.max(now + self.pace.offset);
         self.is_spare = false;

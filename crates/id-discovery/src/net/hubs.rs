@@ -107,6 +107,12 @@ impl HubConfig {
         (n_up as u64, (known.len() - n_up) as u64)
     }
 
+    /// Returns whether there are hubs, and all have long been silent.
+    pub(crate) fn are_all_off(&self) -> bool {
+        let known = self.lock();
+        !known.is_empty() && known.iter().all(Known::is_off)
+    }
+
     /// Returns the counters under their stable names.
     pub(crate) fn counters(&self) -> Vec<(String, u64)> {
         let (n_up, n_down) = self.n_hubs();

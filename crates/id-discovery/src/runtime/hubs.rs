@@ -192,7 +192,10 @@ impl HubTask {
         };
         let (mut last, mut wait) = (None, MAPPING_INTERVAL);
         loop {
-            let observed = self.hubs.observe(&endpoint).await;
+            let observed = match self.context().addresses.hubs.are_all_off() {
+                true => None,
+                false => self.hubs.observe(&endpoint).await,
+            };
             let is_stable = std::mem::replace(&mut last, observed) == observed;
             wait = match observed {
                 Some(addr) if is_own(addr) => UNTRANSLATED_INTERVAL,

@@ -126,3 +126,19 @@ fn login_cancels_only_the_periodic_check() {
         assert_eq!(table.start_checks(T + MAX_INTERVAL).len(), 1 + usize::from(is_hurried));
     }
 }
+
+#[test]
+fn hub_counts_as_off_until_the_membership_finds_it() {
+    let mut table = checked(&[(1, true)]);
+    table.on_logins(&[(hub(1), Login::Failed)], T);
+    table.update(vec![Candidate { is_in_doubt: true, ..candidate(1) }], |_| true, T);
+    let check = |table: &mut HubTable| {
+        let now = table.due().unwrap();
+        let is_off = table.start_checks(now)[0].is_off();
+        table.on_checked(id(1), HubState::Unreachable, now);
+        is_off
+    };
+    assert_eq!([(); 6].map(|()| check(&mut table)), [false, false, false, false, true, true]);
+    table.update(vec![candidate(1)], |_| true, 2 * T);
+    assert_eq!([(); 6].map(|()| check(&mut table)), [false; 6]);
+}

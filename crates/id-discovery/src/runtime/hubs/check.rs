@@ -83,6 +83,8 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
     };
     let announced =
         hub.candidate.addrs.iter().chain(&hub.named).filter(|_| !is_own).map(|addr| (*addr, false));
+    // A proof at the proven address only explains a failed request.
+    let announced = announced.filter(|(addr, _)| Some(*addr) != proven || !hub.is_off());
     let all = proven.map(|addr| (addr, true)).into_iter().chain(announced);
     let mut attempts: FuturesUnordered<_> = all.map(|(addr, it)| attempt(addr, it)).collect();
     let mut state = HubState::Unreachable;
