@@ -86,7 +86,7 @@ struct State {
     /// A node that is never dialled through a hub.
     local: Option<PublicKey>,
     connections: Vec<WeakConnectionHandle>,
-    /// The last two outer addresses, the newest last. An endpoint drops an address with a delay.
+    /// The last two outer addresses of each IP version, the newest last. An endpoint drops an address with a delay.
     outer: Vec<SocketAddr>,
     head_starts: HeadStarts,
 }

@@ -38,21 +38,26 @@ impl Hubs {
             hubs.into_iter().map(|hub| Box::pin(request(endpoint, hub))).collect();
         let first = (!requests.is_empty()).then(|| select_ok(requests))?;
         let (addr, _) = timeout(TIMEOUT, first).await.ok()?.ok()?;
+        self.offer(endpoint, addr).await;
+        Some(addr)
+    }
+
+    /// Offers peers an address at which a hub sees the endpoint, in place of the last one of its IP
+    /// version.
+    #[doc(hidden)]
+    pub async fn offer(&self, endpoint: &Endpoint, addr: SocketAddr) {
         // A hub on this machine reports loopback, which no peer can use.
-        let is_outer = !addr.ip().is_loopback() && own.ip_addrs().all(|it| *it != addr);
-        if is_outer && self.lock().outer.last() != Some(&addr) {
-            let before = {
-                let mut state = self.lock();
-                let before = state.outer.pop();
-                state.outer = before.into_iter().chain([addr]).collect();
-                before
-            };
+        let own = self.without_own(endpoint.addr());
+        if addr.ip().is_loopback() || own.ip_addrs().any(|it| *it == addr) {
+            return;
+        }
+        let before = replace(&mut self.lock().outer, addr);
+        if before != Some(addr) {
             if let Some(before) = before {
                 endpoint.remove_external_addr(&before).await;
             }
             endpoint.add_external_addr(addr).await;
         }
-        Some(addr)
     }
 
     /// Removes from an endpoint's address what the hubs have added: its relay and its outer address.
@@ -63,6 +68,17 @@ impl Hubs {
         addr.addrs.retain(|it| matches!(it, TransportAddr::Ip(it) if !outer.contains(it)));
         addr
     }
+}
+
+/// Makes `addr` the newest of the `outer` addresses. Returns the previous one of its IP version.
+fn replace(outer: &mut Vec<SocketAddr>, addr: SocketAddr) -> Option<SocketAddr> {
+    let is_rival = |it: &SocketAddr| it.is_ipv4() == addr.is_ipv4();
+    let before = outer.iter().copied().rfind(is_rival);
+    if before != Some(addr) {
+        outer.retain(|it| !is_rival(it) || Some(*it) == before);
+        outer.push(addr);
+    }
+    before
 }
 
 fn is_global(hub: &Hub) -> bool {
@@ -78,4 +94,19 @@ async fn request(endpoint: &Endpoint, hub: Hub) -> Result<SocketAddr, ()> {
     let addr: SocketAddr =
         str::from_utf8(&text.map_err(drop)?).map_err(drop)?.parse().map_err(drop)?;
     (!addr.ip().is_unspecified() && !addr.ip().is_multicast()).then_some(addr).ok_or(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_ip_version_keeps_its_last_two_addresses() {
+        let [a, b, c, v6] =
+            ["44.1.0.1:1", "44.1.0.1:2", "44.1.0.1:3", "[2a0a::1]:1"].map(|it| it.parse().unwrap());
+        let mut outer = Vec::new();
+        let replaced = [a, v6, b, c, c, v6].map(|addr| replace(&mut outer, addr));
+        assert_eq!(replaced, [None, None, Some(a), Some(b), Some(c), Some(v6)]);
+        assert_eq!(outer, [v6, b, c]);
+    }
 }

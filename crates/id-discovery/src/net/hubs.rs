@@ -113,6 +113,14 @@ impl HubConfig {
         !known.is_empty() && known.iter().all(Known::is_off)
     }
 
+    /// Returns a global IPv4 address of each hub that relays for this node, other than `me`.
+    pub(crate) fn ipv4_addrs(&self, me: PublicKey) -> Vec<SocketAddr> {
+        let is_usable = |addr: &SocketAddr| addr.is_ipv4() && AddressPolicy::is_global(addr.ip());
+        let known = self.lock();
+        let hubs = known.iter().filter(|it| it.relays() && it.candidate.id != me);
+        hubs.filter_map(|it| it.candidate.addrs.iter().copied().find(is_usable)).collect()
+    }
+
     /// Returns the counters under their stable names.
     pub(crate) fn counters(&self) -> Vec<(String, u64)> {
         let (n_up, n_down) = self.n_hubs();

@@ -4,6 +4,9 @@
 //! that the receiver's incoming filter can read. A knock is such an attempt, and the response is an
 //! attempt in the other direction whose ALPN contains the id. Both are refused. The id is only a
 //! claim.
+//!
+//! The same exchange reflects the sender's address. A connection cannot do that for a chosen IP
+//! version, because iroh sends every handshake along the path that it has selected for the peer.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -23,14 +26,61 @@ use crate::core::{Bucket, Rate};
 
 /// The ALPN of a knock. A response appends the id.
 pub(crate) const ALPN: &[u8] = b"id/knock/1";
+/// The ALPN of a request for the sender's address, before its nonce. A response appends the address.
+const ADDR_ALPN: &[u8] = b"id/addr/1";
 /// The rate of responses. Origin: a guess; iroh keeps state for each for a minute.
 const RESPONSES: Rate = Rate { burst: 32, gap: Duration::from_millis(250) };
 /// Lifetime of an attempt. Origin: QUIC retransmits after one second.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The knocks and responses that an endpoint receives. Cheap to clone.
+/// Keeps hosts that are not on the path from forging an address.
+type Nonce = [u8; 8];
+
+/// The content of an attempt's ALPN.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Message {
+    Knock,
+    Id(PublicKey),
+    AddrRequest(Nonce),
+    Addr(Nonce, SocketAddr),
+}
+
+impl Message {
+    fn parse(alpn: &[u8]) -> Option<Self> {
+        if let Some(rest) = alpn.strip_prefix(ADDR_ALPN) {
+            return Some(match rest.split_first_chunk()? {
+                (nonce, []) => Self::AddrRequest(*nonce),
+                (nonce, text) => Self::Addr(*nonce, str::from_utf8(text).ok()?.parse().ok()?),
+            });
+        }
+        match alpn.strip_prefix(ALPN)? {
+            [] => Some(Self::Knock),
+            id => PublicKey::try_from(id).ok().map(Self::Id),
+        }
+    }
+
+    fn to_alpn(self) -> Vec<u8> {
+        match self {
+            Self::Knock => ALPN.to_vec(),
+            Self::Id(id) => [ALPN, id.as_bytes()].concat(),
+            Self::AddrRequest(nonce) => [ADDR_ALPN, &nonce].concat(),
+            Self::Addr(nonce, addr) => [ADDR_ALPN, &nonce, addr.to_string().as_bytes()].concat(),
+        }
+    }
+
+    /// Returns the response of the node `me`, if this is a request.
+    fn response(self, me: PublicKey, from: SocketAddr) -> Option<Self> {
+        match self {
+            Self::Knock => Some(Self::Id(me)),
+            Self::AddrRequest(nonce) => Some(Self::Addr(nonce, from)),
+            Self::Id(_) | Self::Addr(..) => None,
+        }
+    }
+}
+
+/// The requests and responses that an endpoint receives. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Knocks(broadcast::Sender<(SocketAddr, Option<PublicKey>)>);
+pub(crate) struct Knocks(broadcast::Sender<(SocketAddr, Message)>);
 
 impl Default for Knocks {
     fn default() -> Self {
@@ -39,47 +89,70 @@ impl Default for Knocks {
 }
 
 impl Knocks {
-    /// Returns the outcome for a knock or a response, and `None` for any other attempt.
+    /// Returns the outcome for a request or a response, and `None` for any other attempt.
     pub(crate) fn filter(&self, incoming: &Incoming) -> Option<IncomingFilterOutcome> {
-        let alpn = incoming.decrypt()?.alpns()?.next()?.ok()?;
-        let id = match alpn.strip_prefix(ALPN)? {
-            // A forged source address must not direct the response at a third party.
-            [] if !incoming.remote_addr_validated() => return Some(IncomingFilterOutcome::Retry),
-            [] => None,
-            id => Some(PublicKey::try_from(id).ok()?),
-        };
+        let message = Message::parse(&incoming.decrypt()?.alpns()?.next()?.ok()?)?;
+        // A forged source address must not direct the response at a third party.
+        if matches!(message, Message::Knock | Message::AddrRequest(_))
+            && !incoming.remote_addr_validated()
+        {
+            return Some(IncomingFilterOutcome::Retry);
+        }
         if let IncomingAddr::Ip(from) = incoming.remote_addr() {
-            let _ = self.0.send((SocketAddr::new(from.ip().to_canonical(), from.port()), id));
+            let _ = self.0.send((SocketAddr::new(from.ip().to_canonical(), from.port()), message));
         }
         Some(IncomingFilterOutcome::Reject)
     }
 
     /// Knocks at `addr`, and waits for the response without a timeout.
     pub(crate) async fn request(&self, endpoint: &Endpoint, addr: SocketAddr) -> PublicKey {
+        let id = |message| if let Message::Id(id) = message { Some(id) } else { None };
+        self.exchange(endpoint, addr, Message::Knock, id).await
+    }
+
+    /// Returns the address at which the node at `addr` sees the endpoint. Waits without a timeout.
+    pub(crate) async fn reflect(&self, endpoint: &Endpoint, addr: SocketAddr) -> SocketAddr {
+        let nonce = rand::random();
+        let own = |message| match message {
+            Message::Addr(it, own) if it == nonce => Some(own),
+            _ => None,
+        };
+        self.exchange(endpoint, addr, Message::AddrRequest(nonce), own).await
+    }
+
+    async fn exchange<T>(
+        &self,
+        endpoint: &Endpoint,
+        addr: SocketAddr,
+        request: Message,
+        accept: impl Fn(Message) -> Option<T>,
+    ) -> T {
         let mut received = self.0.subscribe();
-        attempt(endpoint, addr, ALPN).await;
+        attempt(endpoint, addr, request).await;
         loop {
-            match received.recv().await {
-                Ok((from, Some(id))) if from == addr => return id,
-                _ => {}
+            if let Ok((from, message)) = received.recv().await
+                && let Some(response) = accept(message).filter(|_| from == addr)
+            {
+                return response;
             }
         }
     }
 
-    /// Returns the task that responds to knocks.
+    /// Returns the task that responds to requests.
     pub(crate) fn respond(&self, endpoint: Endpoint) -> impl Future<Output = ()> + use<> {
         // The task holds a sender, so that the channel stays open.
-        let (sender, alpn) = (self.0.clone(), [ALPN, endpoint.id().as_bytes()].concat());
+        let sender = self.0.clone();
         async move {
             let (mut received, mut attempts) = (sender.subscribe(), FuturesUnordered::new());
             let (mut budget, started) = (Bucket::default(), Instant::now());
             loop {
                 tokio::select! {
                     Some(()) = attempts.next() => {}
-                    knock = received.recv() => if let Ok((from, None)) = knock
+                    request = received.recv() => if let Ok((from, request)) = request
+                        && let Some(response) = request.response(endpoint.id(), from)
                         && budget.take(RESPONSES, started.elapsed())
                     {
-                        attempts.push(attempt(&endpoint, from, &alpn));
+                        attempts.push(attempt(&endpoint, from, response));
                     },
                 }
             }
@@ -87,9 +160,56 @@ impl Knocks {
     }
 }
 
-async fn attempt(endpoint: &Endpoint, addr: SocketAddr, alpn: &[u8]) {
+async fn attempt(endpoint: &Endpoint, addr: SocketAddr, message: Message) {
     // One unused id per address, because iroh sends a handshake to all addresses of an id.
     let seed = blake3::keyed_hash(super::canary::ID.as_bytes(), addr.to_string().as_bytes());
     let peer = EndpointAddr::new(SecretKey::from_bytes(seed.as_bytes()).public());
-    let _ = timeout(TIMEOUT, endpoint.connect(peer.with_ip_addr(addr), alpn)).await;
+    let _ = timeout(TIMEOUT, endpoint.connect(peer.with_ip_addr(addr), &message.to_alpn())).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use iroh::protocol::Router;
+
+    use super::*;
+    use crate::testing::{endpoint, id};
+
+    #[test]
+    fn bytes_are_pinned() {
+        let addr = ([44, 1, 0, 7], 4433).into();
+        for (message, alpn) in [
+            (Message::Knock, b"id/knock/1".to_vec()),
+            (Message::Id(id(1)), [&b"id/knock/1"[..], id(1).as_bytes()].concat()),
+            (Message::AddrRequest(*b"ABCDEFGH"), b"id/addr/1ABCDEFGH".to_vec()),
+            (Message::Addr(*b"ABCDEFGH", addr), b"id/addr/1ABCDEFGH44.1.0.7:4433".to_vec()),
+        ] {
+            assert_eq!((Message::parse(&alpn), message.to_alpn()), (Some(message), alpn));
+        }
+        for alpn in [&b"id/addr/1ABC"[..], b"id/addr/1ABCDEFGHhost:1", b"id/knock/1x"] {
+            assert_eq!(Message::parse(alpn), None);
+        }
+    }
+
+    async fn node() -> (Knocks, Router) {
+        let knocks = Knocks::default();
+        let filter = knocks.clone();
+        let filter =
+            move |it: &Incoming| filter.filter(it).unwrap_or(IncomingFilterOutcome::Reject);
+        (knocks, Router::builder(endpoint().await).incoming_filter(Arc::new(filter)).spawn())
+    }
+
+    #[tokio::test]
+    async fn reflection_has_the_endpoints_own_port() {
+        let ((knocks, member), (hub_knocks, hub)) = tokio::join!(node(), node());
+        let [member_addr, hub_addr] = [&member, &hub].map(|it| it.endpoint().bound_sockets()[0]);
+        let reflected =
+            timeout(Duration::from_secs(30), knocks.reflect(member.endpoint(), hub_addr));
+        tokio::select! {
+            biased;
+            () = hub_knocks.respond(hub.endpoint().clone()) => unreachable!("it runs for ever"),
+            reflected = reflected => assert_eq!(reflected, Ok(member_addr)),
+        }
+    }
 }

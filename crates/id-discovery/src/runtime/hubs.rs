@@ -4,9 +4,13 @@ mod check;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, ready},
+    stream::FuturesUnordered,
+};
 use id_client::{
-    Hubs,
+    AddressPolicy, Hubs,
     hub_internals::{Login, Uplinks},
 };
 use id_proto::{NetworkTag, hub::Hub, iroh_base::PublicKey};
@@ -137,7 +141,14 @@ impl HubTask {
             }
             let known = table.known().iter().map(|it| it.with_attachment(uplinks.attachment()));
             let known: Vec<_> = known.collect();
+            let ipv4_addrs = addresses.hubs.ipv4_addrs(endpoint.id());
             addresses.hubs.report(&known);
+            // After a restart, the hubs' announcements arrive later than the first response.
+            if addresses.hubs.ipv4_addrs(endpoint.id()) != ipv4_addrs
+                && endpoint.addr().ip_addrs().any(SocketAddr::is_ipv6)
+            {
+                changed.send_replace(());
+            }
             log_changes(&known, &mut logged);
             if table.proven() != saved {
                 saved = table.proven();
@@ -182,6 +193,18 @@ impl HubTask {
         }
     }
 
+    /// Requests the endpoint's outer address from the hubs at these IPv4 addresses, and offers it to
+    /// peers.
+    async fn observe_ipv4(&self, hubs: Vec<SocketAddr>) -> Option<SocketAddr> {
+        let Context { endpoint, addresses, .. } = self.context();
+        let requests = hubs.into_iter().map(|hub| addresses.knocks.reflect(&endpoint, hub));
+        let is_valid = |it: &SocketAddr| it.is_ipv4() && AddressPolicy::is_global(it.ip());
+        let mut valid = requests.collect::<FuturesUnordered<_>>().filter(|it| ready(is_valid(it)));
+        let addr = timeout(2 * CHECK_TIMEOUT, valid.next()).await.ok()??;
+        self.hubs.offer(&endpoint, addr).await;
+        Some(addr)
+    }
+
     /// Keeps the endpoint's outer address current.
     async fn observe(self, mut changes: watch::Receiver<()>) {
         let (endpoint, mut retry) = (self.context().endpoint, CHECK_TIMEOUT);
@@ -196,8 +219,19 @@ impl HubTask {
                 true => None,
                 false => self.hubs.observe(&endpoint).await,
             };
+            // A hub that is reached by IPv6 does not see the address that IPv4 peers need.
+            let hubs = self.context().addresses.hubs.ipv4_addrs(endpoint.id());
+            let has_ipv4 = endpoint.addr().ip_addrs().any(SocketAddr::is_ipv4);
+            let needs_ipv4 =
+                observed.is_some_and(|it| it.is_ipv6()) && has_ipv4 && !hubs.is_empty();
+            let observed = match needs_ipv4 {
+                true => self.observe_ipv4(hubs).await.or(observed),
+                false => observed,
+            };
             let is_stable = std::mem::replace(&mut last, observed) == observed;
             wait = match observed {
+                // Hubs up to 0.1.4 never respond.
+                Some(addr) if needs_ipv4 && addr.is_ipv6() => MAX_STABLE_INTERVAL,
                 Some(addr) if is_own(addr) => UNTRANSLATED_INTERVAL,
                 Some(_) if is_stable => MAX_STABLE_INTERVAL.min(STABLE_FACTOR * wait),
                 Some(addr) if is_bound(addr.port()) => OBSERVE_INTERVAL,
