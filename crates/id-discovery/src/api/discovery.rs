@@ -243,7 +243,8 @@ impl Discovery {
         alpn: &[u8],
     ) -> impl Future<Output = Result<Connection, ConnectMemberError>> + Send + use<A> {
         let (endpoint, gate) = (self.endpoint().clone(), self.0.gate.clone());
-        let (peer, alpn, views): (EndpointAddr, _, _) = (peer.into(), alpn.to_vec(), self.watch());
+        let peer = self.0.node().with_relays(peer.into());
+        let (alpn, views) = (alpn.to_vec(), self.watch());
         async move {
             let connected = loss::connect_unless_lost(views, &endpoint, peer, &alpn).await;
             let connection = connected.ok_or(ConnectMemberError::Lost)??;
@@ -275,6 +276,7 @@ impl Discovery {
         peer: EndpointAddr,
         alpn: &[u8],
     ) -> Option<Result<Connection, ConnectError>> {
+        let peer = self.0.node().with_relays(peer);
         loss::connect_unless_lost(self.watch(), self.endpoint(), peer, alpn).await
     }
 

@@ -15,7 +15,7 @@ use futures::{
 };
 use id_client::Route;
 use id_proto::{
-    iroh_base::{EndpointAddr, PublicKey, TransportAddr},
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
     limits::MAX_ADDRS,
 };
 use iroh::{
@@ -80,6 +80,20 @@ impl AddressBook {
             Some(listed) => Some(listed.entry().announcement.addrs.clone()),
             None => peers.others.get(peer).map(|addrs| addrs.to_vec()),
         }
+    }
+
+    /// Adds a known peer's relays to its address, or else the `likely` one. iroh runs no lookup for a
+    /// peer that has dialled this node, so a connection to it would have no path to fall back on.
+    pub(crate) fn with_relays(
+        &self,
+        mut peer: EndpointAddr,
+        likely: Option<RelayUrl>,
+    ) -> EndpointAddr {
+        let Some(known) = self.get(&peer.id) else { return peer };
+        peer.addrs.extend(known.into_iter().filter(TransportAddr::is_relay));
+        let likely = likely.filter(|_| peer.relay_urls().next().is_none());
+        peer.addrs.extend(likely.map(TransportAddr::Relay));
+        peer
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Peers> {
@@ -356,6 +370,20 @@ mod tests {
         assert_eq!(found(&book, peer), Some(at(3).with_ip_addr(([192, 0, 2, 1], 2).into())));
         book.remove(&peer);
         assert_eq!(found(&book, peer), None);
+    }
+
+    #[test]
+    fn session_is_dialled_with_the_peers_relay() {
+        let (book, peer) = (AddressBook::default(), EndpointAddr::new(crate::testing::id(1)));
+        let [own, theirs] =
+            ["https://a.example", "https://b.example"].map(|it| it.parse::<RelayUrl>().unwrap());
+        let dialled = || book.with_relays(peer.clone(), Some(own.clone()));
+        assert_eq!(dialled(), peer);
+        let direct = peer.clone().with_ip_addr(([192, 0, 2, 1], 1).into());
+        book.set(direct.clone());
+        assert_eq!(dialled(), peer.clone().with_relay_url(own.clone()));
+        book.set(direct.with_relay_url(theirs.clone()));
+        assert_eq!(dialled(), peer.clone().with_relay_url(theirs));
     }
 
     #[test]

@@ -70,6 +70,15 @@ impl Instance {
         self.context.view.clone()
     }
 
+    /// Returns where to dial `peer` for a connection that should outlast its direct path.
+    pub(crate) fn with_relays(&self, peer: EndpointAddr) -> EndpointAddr {
+        // Members share their relays, and announce one only some seconds after their start.
+        let home = self.context.own_addr().relay_urls().next().cloned();
+        let own = home.or_else(|| self.relays.borrow().first().cloned());
+        let likely = own.filter(|_| self.context.network.is_private());
+        self.context.address_book.with_relays(peer, likely)
+    }
+
     pub(crate) fn events(&self) -> PeerEvents {
         PeerEvents::new(self.subscriptions.clone())
     }

@@ -185,7 +185,8 @@ async fn maintain(shared: Arc<Shared>, host: PublicKey, link: Arc<Link>) {
 async fn dial(shared: &Arc<Shared>, host: PublicKey) -> Result<Arc<Carrier>, Refusal> {
     let transport = carrier::lasting(carrier::outgoing()).build();
     let options = ConnectOptions::new().with_transport_config(transport);
-    let connection = id_client::connect(&shared.endpoint, host, MEMBER_ALPN, options)
+    let addr = shared.reader.with_relays(host.into());
+    let connection = id_client::connect(&shared.endpoint, addr, MEMBER_ALPN, options)
         .await
         .inspect_err(|error| debug!(peer = %host, %error, "cannot dial the host of a service"))
         .map_err(|_| Refusal::Unreachable)?;

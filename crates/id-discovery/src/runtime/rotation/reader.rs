@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use id_proto::{Network, NetworkTag};
+use id_proto::{Network, NetworkTag, iroh_base::EndpointAddr};
 use tokio::sync::watch;
 
 use crate::{
@@ -66,6 +66,16 @@ impl Reader {
             ReadFrom::Node(node) => node.responder(),
             #[cfg(feature = "test-util")]
             ReadFrom::Table(responder) => responder.clone(),
+        }
+    }
+
+    /// Returns where to dial `peer` for a connection that should outlast its direct path.
+    #[doc(hidden)]
+    pub fn with_relays(&self, peer: EndpointAddr) -> EndpointAddr {
+        match &self.0 {
+            ReadFrom::Node(node) => node.with_relays(peer),
+            #[cfg(feature = "test-util")]
+            ReadFrom::Table(_) => peer,
         }
     }
 
