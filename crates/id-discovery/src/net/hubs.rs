@@ -107,6 +107,20 @@ impl HubConfig {
         (n_up as u64, (known.len() - n_up) as u64)
     }
 
+    /// Returns whether there are hubs, and all have long been silent.
+    pub(crate) fn are_all_off(&self) -> bool {
+        let known = self.lock();
+        !known.is_empty() && known.iter().all(Known::is_off)
+    }
+
+    /// Returns a global IPv4 address of each hub that relays for this node, other than `me`.
+    pub(crate) fn ipv4_addrs(&self, me: PublicKey) -> Vec<SocketAddr> {
+        let is_usable = |addr: &SocketAddr| addr.is_ipv4() && AddressPolicy::is_global(addr.ip());
+        let known = self.lock();
+        let hubs = known.iter().filter(|it| it.relays() && it.candidate.id != me);
+        hubs.filter_map(|it| it.candidate.addrs.iter().copied().find(is_usable)).collect()
+    }
+
     /// Returns the counters under their stable names.
     pub(crate) fn counters(&self) -> Vec<(String, u64)> {
         let (n_up, n_down) = self.n_hubs();

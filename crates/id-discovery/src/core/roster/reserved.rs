@@ -43,6 +43,11 @@ impl ReservedNames {
         Self { base: Arc::new(base), added: Arc::default() }
     }
 
+    #[cfg(test)]
+    pub(crate) fn of_permanent(permanent: BTreeSet<PublicKey>) -> Self {
+        Self { base: Arc::new(Layer { permanent, ..Layer::default() }), added: Arc::default() }
+    }
+
     /// Adds a member, unless its name has an owner.
     pub(super) fn add(&mut self, node: PublicKey, member: &Member) -> Option<()> {
         member.name.as_ref().is_none_or(|name| self.owner(name).is_none()).then_some(())?;
