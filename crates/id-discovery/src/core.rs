@@ -23,6 +23,7 @@ pub(crate) mod rotation;
 pub(crate) mod scale;
 pub(crate) mod standing;
 pub(crate) mod sync_queue;
+pub(crate) mod timings;
 
 pub(crate) use self::{
     access::AccessList,

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-/// The first delay. Origin: covers a node that starts just before its bootstrap peer.
-pub(crate) const FIRST: Duration = Duration::from_secs(1);
-/// The longest delay. Origin: with maximum jitter, the default announce interval.
-const LONGEST: Duration = Duration::from_secs(20);
+use crate::core::timings::RECONNECT;
+
 /// The number of attempts after which a search is settled. Origin: they take about a minute.
 pub(crate) const QUICK_ATTEMPTS: u32 = 6;
 /// One in this many later attempts gets the full timeout. Origin: a guess; they add a quarter to the
@@ -30,7 +28,7 @@ pub(crate) struct Backoff {
 impl Backoff {
     /// Starts a schedule whose first attempt is made at `now`.
     pub(crate) fn new(now: Duration) -> Self {
-        Self { due: Some(now + FIRST), n_attempts: 1 }
+        Self { due: Some(now + RECONNECT.first_backoff), n_attempts: 1 }
     }
 
     /// Returns the time of the next attempt, or `None` while idle.
@@ -59,9 +57,10 @@ impl Backoff {
 
     /// Records an attempt. `spread`, in 0..1, desynchronises nodes that lost the same peer.
     pub(crate) fn attempted(&mut self, now: Duration, spread: f64) {
-        let wait = FIRST.saturating_mul(1 << self.n_attempts.saturating_sub(1).min(16));
+        let wait =
+            RECONNECT.first_backoff.saturating_mul(1 << self.n_attempts.saturating_sub(1).min(16));
         self.n_attempts = self.n_attempts.saturating_add(1);
-        self.due = Some(now + with_jitter(wait.min(LONGEST), spread));
+        self.due = Some(now + with_jitter(wait.min(RECONNECT.max_backoff), spread));
     }
 }
 
@@ -92,11 +91,14 @@ mod tests {
     fn restart_resets_the_delay() {
         let mut backoff = Backoff::new(T);
         backoff.attempted(T, 0.0);
-        backoff.observe(false, T, FIRST);
+        backoff.observe(false, T, RECONNECT.first_backoff);
         assert_eq!(backoff.due(), None);
-        backoff.observe(true, 2 * T, FIRST);
-        assert_eq!((backoff.due(), backoff.n_attempts()), (Some(2 * T + FIRST), 0));
-        backoff.observe(true, 3 * T, FIRST);
-        assert_eq!(backoff.due(), Some(2 * T + FIRST), "it isn't put off");
+        backoff.observe(true, 2 * T, RECONNECT.first_backoff);
+        assert_eq!(
+            (backoff.due(), backoff.n_attempts()),
+            (Some(2 * T + RECONNECT.first_backoff), 0)
+        );
+        backoff.observe(true, 3 * T, RECONNECT.first_backoff);
+        assert_eq!(backoff.due(), Some(2 * T + RECONNECT.first_backoff), "it isn't put off");
     }
 }

@@ -15,7 +15,7 @@ use id_proto::{
     roster::Summary,
 };
 
-use crate::core::{make_room, roster_links::RosterUpdate, with_jitter};
+use crate::core::{make_room, roster_links::RosterUpdate, timings::ROSTER_SYNC, with_jitter};
 
 /// A hint that a peer may have a newer keyring.
 #[derive(Debug)]
@@ -32,15 +32,6 @@ pub(crate) enum KeyringHint {
 
 /// Maximum number of tracked peers with a newer version. Origin: a guess; one is enough.
 const MAX_HOLDERS: usize = 64;
-/// Maximum jitter of a request, per peer and in total. Origin: a peer serves hundreds a second.
-const JITTER_PER_PEER: Duration = Duration::from_millis(5);
-const MAX_JITTER: Duration = Duration::from_secs(2);
-/// Initial and maximum backoff after a failed request.
-const MIN_BACKOFF: Duration = Duration::from_millis(500);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
-/// Delay before the first poll of previously known peers. Origin: by then a node has connected if
-/// its network still exists.
-const FIRST_POLL_DELAY: Duration = Duration::from_secs(1);
 
 /// Number of absent peers that an isolated node polls. Origin: a guess; some may be gone for good.
 pub(crate) const MAX_POLLED: usize = 8;
@@ -86,7 +77,7 @@ impl KeyringSync {
             n_failed: 0,
             refused: BTreeSet::new(),
             is_backing_off: false,
-            poll_at: Some(now + FIRST_POLL_DELAY),
+            poll_at: Some(now + ROSTER_SYNC.first_poll),
             n_polls: 0,
             is_alone: true,
         }
@@ -104,8 +95,8 @@ impl KeyringSync {
         make_room(&mut self.holders, MAX_HOLDERS, &peer, |version| *version);
         self.holders.insert(peer, version);
         self.newest = self.newest.max(Some(version));
-        let spread = JITTER_PER_PEER * u32::try_from(n_peers).unwrap_or(u32::MAX);
-        let request_at = now + spread.min(MAX_JITTER).mul_f64(random);
+        let spread = ROSTER_SYNC.jitter_per_peer * u32::try_from(n_peers).unwrap_or(u32::MAX);
+        let request_at = now + spread.min(ROSTER_SYNC.max_jitter).mul_f64(random);
         if self.is_backing_off && !self.refused.contains(&peer) {
             (self.request_at, self.is_backing_off) = (None, false);
         }
@@ -130,7 +121,10 @@ impl KeyringSync {
             self.refused.insert(*peer);
         }
         if self.newest.is_some() && self.request_at.is_none() {
-            let wait = MIN_BACKOFF.saturating_mul(1 << self.n_failed.min(16)).min(MAX_BACKOFF);
+            let wait = ROSTER_SYNC
+                .min_backoff
+                .saturating_mul(1 << self.n_failed.min(16))
+                .min(ROSTER_SYNC.max_backoff);
             self.n_failed = self.n_failed.saturating_add(1);
             (self.request_at, self.is_backing_off) = (Some(now + with_jitter(wait, random)), true);
         }
@@ -145,8 +139,9 @@ impl KeyringSync {
         }
         match (company.n_absent >= company.n_present, self.poll_at) {
             (true, None) => {
-                let wait = MIN_BACKOFF.saturating_mul(1 << self.n_polls.clamp(1, 16));
-                let longest = MAX_BACKOFF * company.n_present.clamp(1, MAX_SLOWDOWN) as u32;
+                let wait = ROSTER_SYNC.min_backoff.saturating_mul(1 << self.n_polls.clamp(1, 16));
+                let longest =
+                    ROSTER_SYNC.max_backoff * company.n_present.clamp(1, MAX_SLOWDOWN) as u32;
                 self.poll_at = Some(now + with_jitter(wait.min(longest), random));
             }
             // The first poll always runs: the visible peers may have missed the rotation too.
@@ -206,11 +201,11 @@ mod tests {
         sync.note(id(3), 8, 1000, T, 0.0);
         let neighbour = || Some(id(4));
         assert_eq!(sync.take_peer(T, 0.0, neighbour), None, "the request is jittered");
-        let mut now = T + MAX_JITTER;
+        let mut now = T + ROSTER_SYNC.max_jitter;
         let mut next = || {
             let queried = sync.take_peer(now, 0.99, neighbour).unwrap();
             sync.refused(&queried, now, 0.5);
-            now += 2 * MAX_BACKOFF;
+            now += 2 * ROSTER_SYNC.max_backoff;
             queried
         };
         let (first, second) = (next(), next());
@@ -227,7 +222,7 @@ mod tests {
         let mut now = T;
         for _ in 0..10 {
             sync.note(id(1), 7, 3, now, 0.5);
-            now += 2 * MAX_BACKOFF;
+            now += 2 * ROSTER_SYNC.max_backoff;
             assert_eq!(sync.take_peer(now, 0.0, || None), Some(id(1)));
             sync.refused(&id(1), now, 0.5);
         }
@@ -235,8 +230,8 @@ mod tests {
         sync.note(id(1), 8, 3, now, 0.5);
         assert_eq!(sync.request_at, Some(late));
         sync.note(id(2), 9, 3, now, 0.5);
-        assert!(sync.request_at.unwrap() < now + MAX_JITTER);
-        assert_eq!(sync.take_peer(now + MAX_JITTER, 0.0, || None), Some(id(2)));
+        assert!(sync.request_at.unwrap() < now + ROSTER_SYNC.max_jitter);
+        assert_eq!(sync.take_peer(now + ROSTER_SYNC.max_jitter, 0.0, || None), Some(id(2)));
     }
 
     fn company(n_present: usize, n_absent: usize) -> Company {
@@ -249,7 +244,7 @@ mod tests {
         for n in 0..20 {
             sync.observe(company(1, 2), now, 0.5);
             let due = sync.due().unwrap();
-            assert!(due - now <= MAX_BACKOFF);
+            assert!(due - now <= ROSTER_SYNC.max_backoff);
             now = due;
             let expected = if n == 0 { MAX_POLLED } else { MAX_POLLED_BESIDE };
             assert_eq!(sync.take_due_poll(now), Some(expected));
@@ -261,9 +256,10 @@ mod tests {
         let mut sync = KeyringSync::new(T);
         sync.observe(company(5, 1), T, 0.5);
         assert!(
-            sync.take_due_poll(T).is_none() && sync.take_due_poll(T + FIRST_POLL_DELAY).is_some()
+            sync.take_due_poll(T).is_none()
+                && sync.take_due_poll(T + ROSTER_SYNC.first_poll).is_some()
         );
-        let mut now = T + FIRST_POLL_DELAY;
+        let mut now = T + ROSTER_SYNC.first_poll;
         sync.observe(company(5, 1), now, 0.5);
         assert_eq!(sync.due(), None);
         let mut waits = Vec::new();

@@ -39,12 +39,13 @@ pub(crate) use super::{
 };
 use crate::core::{
     Bucket, Now, Rate, View,
-    backoff::{self, Backoff, FIRST, QUICK_ATTEMPTS},
+    backoff::{self, Backoff, QUICK_ATTEMPTS},
     failure_detector::LinkCounters,
     membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason},
     reconnect::{Candidates, Connectivity},
     rotation::{Follow, Switch},
     scale::MeshPolicy,
+    timings::RECONNECT,
 };
 
 /// The size of HyParView's active view. Origin: iroh-gossip's, from the HyParView paper, p. 9.
@@ -58,20 +59,9 @@ const MAX_DIALLED_AT_FIRST: usize = 4;
 /// The last round that a search of the table starts without backoff. Origin: eight pass while the
 /// connections time out, and seven seconds then remain until the peers are reported.
 const SEARCH_ROUNDS: u32 = 15;
-/// How long a peer that has refused this node is skipped after the [`QUICK_ATTEMPTS`], in which a
-/// member would have received a new secret. Origin: a refusal costs both ends two handshakes, with
-/// the request for the keyring.
-const REFUSED_FOR: Duration = Duration::from_secs(60);
-/// The longest gap between two rounds of brief dials. Origin: the longest pause in the packets of
-/// full ones, so a peer that returns is found as soon.
-const MAX_BRIEF_GAP: Duration = Duration::from_secs(22);
 /// The rate at which an isolated node joins peers that answered. Origin: one is enough but may
 /// vanish; each join costs up to ten nodes a neighbour.
 const JOINS: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
-
-/// How long after a relay change connections may still lead through the old relay. Origin: QUIC
-/// closes them after 30 s of silence.
-const MOVED_FOR: Duration = Duration::from_secs(30);
 
 /// The state machine of one node in one network: its membership, its overlay and its topics.
 #[derive(Debug)]
@@ -227,7 +217,7 @@ impl Core {
             Input::RememberGone(time) => self.membership.remember_gone(time, now),
             Input::Forget(peer) => self.membership.forget(&peer, now),
             Input::Relays(relays) => self.membership.set_relays(relays),
-            Input::RelayChanged => self.moved_until = now.mono + MOVED_FOR,
+            Input::RelayChanged => self.moved_until = now.mono + RECONNECT.moved_for,
             Input::AddressGained if self.membership.is_cut_off() => self.restart(now.mono),
             Input::AddressGained => {}
             Input::OwnAddrs(addrs) => self.observed.set_own(addrs),
@@ -415,7 +405,9 @@ impl Core {
         }
         if self.isolated.n_attempts() < SEARCH_ROUNDS && self.membership.should_search_table(now) {
             let has_links = !self.membership.neighbours().is_empty();
-            self.isolated.hurry(now + if has_links { 2 * FIRST } else { FIRST });
+            self.isolated.hurry(
+                now + if has_links { 2 * RECONNECT.first_backoff } else { RECONNECT.first_backoff },
+            );
         }
         for (peer, priority) in self.search.poll(&self.membership, &mut self.rng, now) {
             self.request_neighbour(peer, priority);
@@ -491,7 +483,8 @@ impl Core {
             let peer = entry.node_id();
             self.membership.entry(&peer).is_some()
                 && !self.membership.is_dialled_for(&peer, DialReason::Isolated)
-                && !(is_settled && entry.refused_at().is_some_and(|at| now < at + REFUSED_FOR))
+                && !(is_settled
+                    && entry.refused_at().is_some_and(|at| now < at + RECONNECT.refused_for))
         });
         // Behind NAT, only the first few may be reachable.
         let others = sample.split_off(sample.len().min(max / 2));
@@ -502,7 +495,7 @@ impl Core {
         let is_brief = backoff::is_brief(self.isolated.n_attempts())
             && addrs.iter().all(|it| self.membership.is_gone(&it.id));
         if is_brief {
-            self.isolated.hurry(now + MAX_BRIEF_GAP);
+            self.isolated.hurry(now + RECONNECT.max_brief_gap);
         }
         for addr in addrs {
             self.membership.redial(addr, DialReason::Isolated, is_brief, now);

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
-use crate::core::{Bucket, Rate, with_jitter};
+use crate::core::{Bucket, Rate, timings::RECONNECT, with_jitter};
 
 /// Maximum number of candidates besides the configured ones. Origin: one neighbour is enough, and
 /// 64 dials a minute are no burden even if all candidates are fake.
@@ -24,30 +24,6 @@ const ISOLATED: Rate = Rate { burst: 4, gap: Duration::from_millis(500) };
 const NAMED: Rate = Rate { burst: 6, gap: Duration::from_secs(4) };
 /// The rate for other candidates, which strangers may have invented. Origin: two thirds of that.
 const STRANGERS: Rate = Rate { burst: 4, gap: Duration::from_secs(6) };
-/// An isolated node's first delay before it retries a candidate. Origin: a node may be found just
-/// before it accepts connections.
-const FIRST_WAIT: Duration = Duration::from_secs(1);
-/// The maximum of that delay. Origin: a bootstrap peer that returns is joined within half a minute.
-const LONGEST_WAIT: Duration = Duration::from_secs(20);
-/// How often a connected node retries a candidate. Origin: partitions merge within 45 s after
-/// the fault ends, with a dial's timeout to spare.
-const RETRY_INTERVAL: Duration = Duration::from_secs(20);
-/// How long a connected node waits to hear a candidate by gossip before it dials. Origin: a join
-/// and a sync take a second or two.
-const GOSSIP_WAIT: Duration = Duration::from_secs(10);
-/// The minimum of that delay once the node has a table, and the random extra per node. Origin: all
-/// nodes together then dial a newcomer ten times a second until it is heard.
-const GOSSIP_WAIT_PER_NODE: Duration = Duration::from_millis(100);
-/// When the responses to the first mDNS query have arrived. Origin: RFC 6762 delays each by up to
-/// 120 ms.
-const MDNS_ANSWERED: Duration = Duration::from_millis(350);
-/// How long after the first table a join waits for candidates that may be dead. Origin: a dial, a
-/// link and a
-/// table take six round trips.
-const JOIN_GRACE: Duration = Duration::from_millis(1500);
-/// The delay before a configured peer is dialled after its leave. Origin: a restart takes as long,
-/// and the peer's closing endpoint would wait for the dial.
-const WAIT_AFTER_LEAVE: Duration = Duration::from_secs(2);
 
 /// The bootstrap source that named a peer, from the most to the least trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,7 +88,7 @@ impl Candidates {
     pub(crate) fn add(&mut self, addr: EndpointAddr, source: Source, now: Duration, spread: f64) {
         if let Some(known) = self.peers.get_mut(&addr.id) {
             // A source may still name a peer that has just left.
-            known.left_at.take_if(|at| now >= *at + WAIT_AFTER_LEAVE);
+            known.left_at.take_if(|at| now >= *at + RECONNECT.wait_after_leave);
             // A less trusted source does not override a more trusted one.
             if source <= known.source {
                 // Retry at once at a new address from the operator. Strangers could abuse that.
@@ -172,7 +148,7 @@ impl Candidates {
             self.restart(now);
         }
         if (before, connectivity) == (Connectivity::Isolated, Connectivity::Connected) {
-            self.peers.values_mut().for_each(|it| it.due = it.due.max(now + GOSSIP_WAIT));
+            self.peers.values_mut().for_each(|it| it.due = it.due.max(now + RECONNECT.gossip_wait));
         }
     }
 
@@ -185,7 +161,7 @@ impl Candidates {
         mut spread: impl FnMut() -> f64,
     ) {
         if std::mem::replace(&mut self.n_nodes, n_nodes).is_none() && n_nodes.is_some() {
-            self.pending_join = Some((now, now + JOIN_GRACE));
+            self.pending_join = Some((now, now + RECONNECT.join_grace));
             for it in self.peers.values_mut().filter(|it| it.left_at.is_none()) {
                 it.due = it.due.min(now + gossip_wait(n_nodes, spread()));
             }
@@ -204,8 +180,9 @@ impl Candidates {
         let mut wanted = self.peers.iter().filter(|(_, it)| it.is_wanted(self.connectivity));
         // Without a candidate, another node has found this one first, perhaps by mDNS.
         let source = wanted.clone().map(|(_, it)| it.source).max();
-        if now < MDNS_ANSWERED && source.is_none_or(|source| source == Source::Mdns) {
-            self.pending_join = Some((MDNS_ANSWERED, until));
+        if now < RECONNECT.mdns_response_time && source.is_none_or(|source| source == Source::Mdns)
+        {
+            self.pending_join = Some((RECONNECT.mdns_response_time, until));
         } else if wanted.any(|(peer, _)| !is_listed(peer)) {
             self.pending_join = Some((until, until));
         }
@@ -220,7 +197,7 @@ impl Candidates {
     /// Resets the backoff of all candidates, which makes them due.
     pub(crate) fn restart(&mut self, now: Duration) {
         for candidate in self.peers.values_mut() {
-            let delay = candidate.left_at.map_or(Duration::ZERO, |_| WAIT_AFTER_LEAVE);
+            let delay = candidate.left_at.map_or(Duration::ZERO, |_| RECONNECT.wait_after_leave);
             (candidate.n_tries, candidate.due) = (0, now + delay);
         }
     }
@@ -252,7 +229,7 @@ impl Candidates {
         for (id, candidate) in due {
             if connectivity == Connectivity::Connected && is_heard(id) {
                 (candidate.n_tries, candidate.left_at) = (0, None);
-                candidate.due = now + with_jitter(RETRY_INTERVAL, spread());
+                candidate.due = now + with_jitter(RECONNECT.candidate_interval, spread());
                 continue;
             }
             let (bucket, rate) = match (connectivity, candidate.source) {
@@ -283,8 +260,10 @@ impl Candidates {
 
 /// Returns how long a node with neighbours waits for news of a candidate before it dials.
 fn gossip_wait(n_nodes: Option<usize>, spread: f64) -> Duration {
-    let longest = with_jitter(GOSSIP_WAIT, spread);
-    n_nodes.map_or(longest, |n| GOSSIP_WAIT_PER_NODE.mul_f64(1.0 + n as f64 * spread).min(longest))
+    let longest = with_jitter(RECONNECT.gossip_wait, spread);
+    n_nodes.map_or(longest, |n| {
+        RECONNECT.gossip_wait_per_node.mul_f64(1.0 + n as f64 * spread).min(longest)
+    })
 }
 
 impl Candidate {
@@ -304,10 +283,11 @@ impl Candidate {
     fn wait(&self, connectivity: Connectivity) -> Duration {
         match connectivity {
             Connectivity::Isolated => {
-                let doubled = FIRST_WAIT * 2u32.saturating_pow(self.n_tries.saturating_sub(1));
-                doubled.min(LONGEST_WAIT)
+                let doubled = RECONNECT.first_candidate_wait
+                    * 2u32.saturating_pow(self.n_tries.saturating_sub(1));
+                doubled.min(RECONNECT.max_candidate_wait)
             }
-            Connectivity::Connected => RETRY_INTERVAL,
+            Connectivity::Connected => RECONNECT.candidate_interval,
         }
     }
 }

@@ -21,7 +21,9 @@ use id_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::core::{Bucket, Rate, keyring::Secrets, roster::Roster, sync_queue::SyncQueue};
+use crate::core::{
+    Bucket, Rate, keyring::Secrets, roster::Roster, sync_queue::SyncQueue, timings::ROSTER_SYNC,
+};
 
 /// Maximum number of records in an update. Origin: that many of the longest joins fit into a frame.
 pub(crate) const MAX_RECORDS: usize = 14;
@@ -30,29 +32,14 @@ pub(crate) const MAX_RECORDS: usize = 14;
 const MAX_QUEUED: usize = 4 * MAX_RECORDS;
 /// The number of batches that pass at once. Origin: an invitation and its use.
 const BATCH_BURST: u32 = 3;
-/// The gap between further batches grows by this much for each [`RECORDS_PER_GAP`], up to
-/// [`MAX_GAPS`] times. Origin: about the batches of the announcements in a surge. Each batch costs
-/// a packet on every link.
-const BATCH_GAP: Duration = Duration::from_millis(500);
 const RECORDS_PER_GAP: u32 = 12;
 const MAX_GAPS: u32 = 4;
 
 /// The rate at which a neighbour's updates are verified. Origin: twice the highest rate of batches.
 const VERIFIED: Rate = Rate { burst: 8, gap: Duration::from_millis(250) };
-/// How long a neighbour may wait for its own admission to arrive, before it counts as not being on
-/// the roster. Origin: five hops with the longest gap, and as long a wait for a packet.
-const ADMISSION_TIME: Duration = Duration::from_secs(20);
-/// How long a new neighbour may take to send an update. Origin: a satellite round trip.
-const GREETING_TIME: Duration = Duration::from_secs(1);
-/// The gap between notices of admissions to an earlier release. Origin: each takes two connections.
-const NOTICE_GAP: Duration = Duration::from_secs(2);
 /// The number of gaps between batches for which a neighbour may have more records while none
 /// arrive, before they are pulled. Origin: a guess; other links usually bring them.
 const LAG_GAPS: u32 = 2;
-/// Any other difference is pulled after this time without a change, or at the latest after
-/// [`MAX_DIFFERENCE`]. Origin: a neighbour that lags has caught up by then.
-const QUIET: Duration = Duration::from_secs(4);
-const MAX_DIFFERENCE: Duration = Duration::from_secs(30);
 /// Number of former summaries that are recognised. Origin: the changes of a few seconds in a surge.
 const MAX_FORMER: usize = 32;
 
@@ -152,7 +139,7 @@ impl Link {
         if self.greeted_at.is_none() {
             self.greeted_at = Some(now);
             self.owe(UpdateKind::Greeting, true);
-            self.notice_at = now + GREETING_TIME;
+            self.notice_at = now + ROSTER_SYNC.greeting;
         }
     }
 }
@@ -173,7 +160,7 @@ impl RosterLinks {
             let link = self.links.entry(*peer).or_default();
             if has_state && link.greeted_at.is_none() {
                 link.greet(now);
-                queue.pull(*peer, now + GREETING_TIME);
+                queue.pull(*peer, now + ROSTER_SYNC.greeting);
             }
         }
     }
@@ -220,7 +207,7 @@ impl RosterLinks {
             link.difference.take_if(|it| it.summary == own);
             link.is_listed = secrets.is_listed(peer, unix);
             // A newcomer often has its links before its admission has spread.
-            let is_new = link.greeted_at.is_some_and(|at| now < at + ADMISSION_TIME);
+            let is_new = link.greeted_at.is_some_and(|at| now < at + ROSTER_SYNC.admission);
             match &admissions {
                 None => link.owe(UpdateKind::Partial, true),
                 Some(_) if is_source && link.reported == Some(own) => {}
@@ -242,7 +229,7 @@ impl RosterLinks {
             }
             if !link.has_updates && !is_source {
                 if link.notice_at < now {
-                    link.notice_at = now.max(link.notice_at + NOTICE_GAP);
+                    link.notice_at = now.max(link.notice_at + ROSTER_SYNC.notice_gap);
                 }
                 queue.notify((*peer).into(), admissions.as_ref().map_or(now, |_| link.notice_at));
             }
@@ -316,7 +303,8 @@ impl RosterLinks {
     }
 
     fn batch_rate(&self) -> Rate {
-        let gap = BATCH_GAP * (self.n_own_records() / RECORDS_PER_GAP).clamp(1, MAX_GAPS);
+        let gap =
+            ROSTER_SYNC.batch_gap * (self.n_own_records() / RECORDS_PER_GAP).clamp(1, MAX_GAPS);
         Rate { burst: BATCH_BURST, gap }
     }
 
@@ -332,9 +320,9 @@ impl RosterLinks {
         let quiet_since = difference.updated_at.max(self.changed_at).max(since);
         let due = match difference.n_records > n_own {
             true => since.max(self.changed_at) + LAG_GAPS * self.batch_rate().gap,
-            false => quiet_since + QUIET,
+            false => quiet_since + ROSTER_SYNC.quiet,
         };
-        Some(due.min(since + MAX_DIFFERENCE))
+        Some(due.min(since + ROSTER_SYNC.max_difference))
     }
 
     /// Queues a pull if a difference has lasted, and returns the updates to send now.

@@ -12,35 +12,16 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Bucket, Rate};
+use crate::core::timings::SURGE;
 
 /// A network with more peers is large. Origin: a guess.
 pub(crate) const LARGE: usize = 16;
 /// The neighbours that a node of a large network seeks. Origin: one more than broadcasts need. Most
 /// peers are full, so a fifth takes several connections.
 pub(crate) const ENOUGH_NEIGHBOURS: usize = 4;
-/// The shortest and longest time for which a batch waits for a packet to share. Origin: a poll, and
-/// about the gap between the pings of a slow link.
-const MIN_BATCH_TIME: Duration = Duration::from_millis(400);
-const MAX_BATCH_TIME: Duration = Duration::from_secs(2);
 /// That time grows by its minimum for this many peers. Origin: among 300, the shortest time alone
 /// costs a sixth more processor time.
 const PEERS_PER_BATCH_TIME: u32 = 32;
-/// How long a join may take to get its links, or its announcement to spread. Origin: five short
-/// batches, or the ten round trips between continents of a random walk and a handshake.
-pub(crate) const JOIN_TIME: Duration = Duration::from_secs(2);
-
-/// How long a node waits for its neighbours to enter a new topic. Origin: a guess; a pull, a save
-/// and a dial on a busy machine.
-pub(crate) const LINK_TIME: Duration = Duration::from_secs(5);
-/// How long a topic is kept after all peers have followed, in all releases. Origin: they need this
-/// node's announcement in the new topic, with a lost packet.
-pub(crate) const LINGER: Duration = Duration::from_secs(3);
-/// How long further peers are expected after the last one has entered a topic. Origin: a guess; twice
-/// [`LINK_TIME`].
-pub(crate) const FILL_TIME: Duration = Duration::from_secs(10);
-/// When all nodes enter a topic, the delay from the third link to the announcement. A node with fewer
-/// may be in an island, and waits for up to [`JOIN_TIME`]. Origin: a pull and a dial within a continent.
-pub(crate) const ANNOUNCE_DELAY: Duration = Duration::from_millis(500);
 
 /// What the membership needs from the mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,12 +51,13 @@ impl MeshPolicy {
 
 /// Most hops of a long batch time end early, with a ping.
 fn spread_time(batch_time: Duration) -> Duration {
-    JOIN_TIME.max(batch_time * 2)
+    SURGE.join.max(batch_time * 2)
 }
 
 /// Returns the batch time among `n_peers`. A broadcast costs each of them, so more wait longer.
 fn batch_time(n_peers: usize) -> Duration {
-    (MIN_BATCH_TIME * (n_peers as u32 / PEERS_PER_BATCH_TIME)).clamp(MIN_BATCH_TIME, MAX_BATCH_TIME)
+    (SURGE.min_batch * (n_peers as u32 / PEERS_PER_BATCH_TIME))
+        .clamp(SURGE.min_batch, SURGE.max_batch)
 }
 
 /// Detects that peers join so often that their announcements would share batches.
@@ -88,7 +70,7 @@ pub(crate) struct Surge {
 impl Surge {
     pub(crate) fn on_new_peer(&mut self, n_peers: usize, now: Duration) {
         let time = batch_time(n_peers);
-        let rate = Rate { burst: 3, gap: MIN_BATCH_TIME.max(time / 2) };
+        let rate = Rate { burst: 3, gap: SURGE.min_batch.max(time / 2) };
         if !self.arrivals.take(rate, now) {
             self.until = self.until.max(now + spread_time(time));
         }
@@ -96,7 +78,7 @@ impl Surge {
 
     /// Assumes a surge while this node joins, since it has not seen the recent arrivals.
     pub(crate) fn on_own_join(&mut self, now: Duration) {
-        self.until = self.until.max(now + JOIN_TIME);
+        self.until = self.until.max(now + SURGE.join);
     }
 
     /// Assumes a surge until the announcements of `n_peers` that are made `at` this time have spread.

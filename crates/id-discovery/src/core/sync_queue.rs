@@ -13,20 +13,12 @@ use id_proto::{
     roster::Summary,
 };
 
-use crate::core::{make_room, with_jitter};
+use crate::core::{make_room, timings::ROSTER_SYNC, with_jitter};
 
 /// Maximum number of queued requests and of remembered peers. Origin: a node's gossip connections.
 const MAX_PEERS: usize = 256;
-/// Time for which a pull delays the next, which it probably makes redundant. Origin: a handshake
-/// and a request between continents.
-const PULL_GAP: Duration = Duration::from_millis(400);
-/// Delay before retrying a failed request, and the number of attempts. Origin: the rate limit of
-/// listings.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The number of attempts at a request. Origin: a guess.
 const MAX_ATTEMPTS: u8 = 3;
-/// Interval of pulls from a random peer, which repair lost notices and bridge neighbours of earlier
-/// releases. Origin: a connection with a full set of digests costs 12 B/s.
-const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The kind of a `Sync` request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,7 +117,7 @@ impl SyncQueue {
         self.on_ended(&job);
         let n_failed = job.n_failed.saturating_add(1);
         if n_failed < MAX_ATTEMPTS && !self.jobs.contains_key(&(job.kind, job.peer.id)) {
-            self.push(SyncJob { n_failed, ..job }, now + RETRY_DELAY);
+            self.push(SyncJob { n_failed, ..job }, now + ROSTER_SYNC.retry_delay);
         }
     }
 
@@ -164,7 +156,7 @@ impl SyncQueue {
         let (key, _) = due.min_by_key(|(_, (at, job))| (job.kind, job.noticed.is_none(), *at))?;
         let (_, job) = self.jobs.remove(&key.clone())?;
         if job.kind == SyncKind::Pull {
-            self.next_pull = now + PULL_GAP;
+            self.next_pull = now + ROSTER_SYNC.pull_gap;
             self.pulling.insert(job.peer.id);
         }
         Some(job)
@@ -175,7 +167,7 @@ impl SyncQueue {
     pub(crate) fn take_due_repair(&mut self, has_roster: bool, now: Duration, random: f64) -> bool {
         let is_due = self.repair_at.take_if(|at| now >= *at).is_some();
         if has_roster {
-            self.repair_at.get_or_insert(now + with_jitter(REPAIR_INTERVAL, random));
+            self.repair_at.get_or_insert(now + with_jitter(ROSTER_SYNC.repair_interval, random));
         }
         is_due && has_roster
     }
@@ -213,7 +205,7 @@ mod tests {
         let mut queue = SyncQueue::default();
         (1..=2).for_each(|peer| queue.on_notice(id(peer), [2, 1].map(summary), T));
         assert_eq!(drain(&mut queue, 1, T).len(), 1);
-        assert_eq!(drain(&mut queue, 1, T + PULL_GAP).len(), 1);
+        assert_eq!(drain(&mut queue, 1, T + ROSTER_SYNC.pull_gap).len(), 1);
     }
 
     #[test]

@@ -11,11 +11,10 @@ use id_proto::{
 };
 
 use super::{MAX_MEMBERS, Refusal, Secrets};
-use crate::core::roster::{Currency, JoinRefusal, Roster, RosterRefusal};
-
-/// Time after which the node completes an exclusion whose caller has not. Origin: `id-cli secret
-/// exclude` waits 20 s for the other nodes.
-const FINISH_AFTER: Duration = Duration::from_secs(25);
+use crate::core::{
+    roster::{Currency, JoinRefusal, Roster, RosterRefusal},
+    timings::HANDOVER,
+};
 
 /// A year in milliseconds, the unit of keyring versions.
 const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
@@ -187,7 +186,7 @@ impl Secrets {
             self.roster.is_some() || self.keyring.iter().any(|it| it.operator == key.public())
         };
         let key = self.signing_key(keys).ok().filter(is_responsible);
-        let finish_at = self.finish_at.take().unwrap_or(now + FINISH_AFTER);
+        let finish_at = self.finish_at.take().unwrap_or(now + HANDOVER.finish_after);
         let Some((key, mut keyring)) = key.zip(self.needs_signature()) else {
             return self.summary() != before;
         };

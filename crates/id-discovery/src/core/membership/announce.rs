@@ -21,7 +21,7 @@ use super::{
     Effect, Event, Membership, MembershipConfig, Now, Outbox, Table, Topic,
     table::duplicate::{Duplicates, Response},
 };
-use crate::core::{failure_detector::FailureTimeout, scale::JOIN_TIME};
+use crate::core::{failure_detector::FailureTimeout, timings::SURGE};
 
 /// The fewest and most announcements of which one is periodic; the others report a change. Origin:
 /// in a small network, periodic ones reveal partitions soon. In a large one they would be most of
@@ -491,7 +491,7 @@ impl Membership {
         if is_new && self.announcer.forwarder.is_none() && self.restart.is_none() {
             self.announcer.forwarder = Some(by);
             self.syncs.surge.on_own_join(now);
-            self.announcer.schedule.defer(now + 2 * JOIN_TIME);
+            self.announcer.schedule.defer(now + 2 * SURGE.join);
         }
     }
 

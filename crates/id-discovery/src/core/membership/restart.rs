@@ -12,7 +12,10 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Membership, Now, announce::jitter, neighbours::FEW_NEIGHBOURS};
-use crate::core::scale::{ANNOUNCE_DELAY, FILL_TIME, JOIN_TIME, LARGE};
+use crate::core::{
+    scale::LARGE,
+    timings::{HANDOVER, SURGE},
+};
 
 /// The state of a node whose whole network may have restarted.
 #[derive(Debug)]
@@ -27,7 +30,7 @@ impl Membership {
     pub(super) fn resume_run(&mut self, n_peers: usize, now: Now) {
         let reads_digests = self.config.gossip && self.config.verify_gap.is_some();
         if n_peers > LARGE && self.is_private() && reads_digests {
-            let until = now.mono + FILL_TIME;
+            let until = now.mono + HANDOVER.fill;
             self.restart = Some(Restart { n_peers, until });
             // All nodes would verify their first peer at the same time.
             self.verifier.postpone(until, jitter::of_node(&self.me));
@@ -68,16 +71,16 @@ impl Membership {
     /// Handles a new neighbour, before it is recorded.
     pub(super) fn on_restart_link(&mut self, peer: &PublicKey, now: Duration) {
         let Some(restart) = &mut self.restart else { return };
-        restart.until = restart.until.max(now + JOIN_TIME);
+        restart.until = restart.until.max(now + SURGE.join);
         let other = self.neighbours.heard().next();
         self.announcer.set_all_watchers([*peer].iter().chain(&other).map(Into::into).collect());
 
         match self.neighbours.n_heard() + 1 {
             1 => {
-                self.announcer.defer_first(now + JOIN_TIME);
-                self.syncs.surge.expect(restart.n_peers, now + JOIN_TIME);
+                self.announcer.defer_first(now + SURGE.join);
+                self.syncs.surge.expect(restart.n_peers, now + SURGE.join);
             }
-            FEW_NEIGHBOURS => self.announcer.stop_waiting(now + ANNOUNCE_DELAY),
+            FEW_NEIGHBOURS => self.announcer.stop_waiting(now + HANDOVER.announce_delay),
             _ => {}
         }
     }
@@ -85,7 +88,7 @@ impl Membership {
     /// Records a new peer in the table.
     pub(super) fn on_restart_progress(&mut self, now: Duration) {
         if let Some(restart) = self.restart.as_mut().filter(|it| self.table.len() <= it.n_peers) {
-            restart.until = now + FILL_TIME;
+            restart.until = now + HANDOVER.fill;
         }
     }
 

@@ -25,7 +25,7 @@ use super::{
 use crate::core::{
     AccessList,
     failure_detector::LinkCounters,
-    scale::{ANNOUNCE_DELAY, FILL_TIME, JOIN_TIME},
+    timings::{HANDOVER, SURGE},
 };
 
 /// The counters of some links.
@@ -234,7 +234,7 @@ impl Membership {
         self.topics.iter_mut().for_each(|it| _ = it.superseded_at.get_or_insert(now.mono));
         self.syncs.enter_topic(tag);
         self.announcer.enter_topic(tag, &self.table, now, &mut self.out);
-        let filling_until = Some(now.mono + FILL_TIME);
+        let filling_until = Some(now.mono + HANDOVER.fill);
         Topic { filling_until, ..Topic::new(tag, self.access.clone()) }
     }
 
@@ -266,13 +266,13 @@ impl Membership {
         let (is_large, n_peers) = (self.is_large(), self.table.len());
 
         let [longest, shortest] = match is_large {
-            true => [JOIN_TIME, ANNOUNCE_DELAY],
-            false => [ANNOUNCE_DELAY, Duration::ZERO],
+            true => [SURGE.join, HANDOVER.announce_delay],
+            false => [HANDOVER.announce_delay, Duration::ZERO],
         };
         if linked.len() == 1 && self.neighbours.hears_any() {
             self.announcer.announce_in(tag, now + longest);
             if is_large {
-                self.syncs.surge.expect(n_peers, now + JOIN_TIME);
+                self.syncs.surge.expect(n_peers, now + SURGE.join);
             }
         }
         if self.announcer.is_entering(tag) {
@@ -288,7 +288,7 @@ impl Membership {
         }
         // Earlier releases send no digests.
         if self.syncs.is_recovering(&peer).is_none() {
-            self.syncs.expect(tag, peer, now + 2 * JOIN_TIME);
+            self.syncs.expect(tag, peer, now + 2 * SURGE.join);
         }
         self.challenges.on_change();
         self.out.changed = true;
@@ -297,7 +297,7 @@ impl Membership {
     /// Records that a topic has got one of its first links, or a known peer's first announcement.
     pub(super) fn on_topic_progress(&mut self, tag: NetworkTag, now: Duration) {
         if let Some(until) = self.topic_mut(tag).and_then(|it| it.filling_until.as_mut()) {
-            *until = now + FILL_TIME;
+            *until = now + HANDOVER.fill;
         }
     }
 

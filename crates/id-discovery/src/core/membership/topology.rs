@@ -9,7 +9,7 @@ use super::{
     Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd,
     liveness::challenges::STAGE_STEPS, sync::BATCH,
 };
-use crate::core::{AccessList, roster::ReservedNames, scale::JOIN_TIME};
+use crate::core::{AccessList, roster::ReservedNames, timings::SURGE};
 
 impl Membership {
     pub(super) fn on_neighbour_up(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {
@@ -46,7 +46,7 @@ impl Membership {
         let is_unknown = self.record(&peer).is_none() && !is_missing;
         if (is_new || is_unknown) && self.is_large() && self.neighbours.hears_any() {
             // It is usually a joiner, whose table is a copy of this one.
-            self.syncs.expect(tag, peer, now.mono + 2 * JOIN_TIME);
+            self.syncs.expect(tag, peer, now.mono + 2 * SURGE.join);
         } else if is_new || !self.hears(&peer, now.mono) {
             self.syncs.want_from(peer, now.mono);
         }
@@ -104,7 +104,7 @@ impl Membership {
         let doubtful = unlisted.filter(|it| it.heard.age(now.mono) >= recent);
         self.challenges.recall(doubtful.take(BATCH / 2), now);
         self.challenges.on_change();
-        self.announcer.stop_waiting(now.mono + JOIN_TIME);
+        self.announcer.stop_waiting(now.mono + SURGE.join);
         if end != SyncEnd::Failed {
             self.out.changed |= self.presence.on_synced(now.mono);
         }

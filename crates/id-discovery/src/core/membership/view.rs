@@ -21,10 +21,7 @@ use id_proto::{
 use self::{presence::PresenceSnapshot, topics::TopicSnapshot};
 use super::{
     ConfiguredPeers, Entry, Share, Stats,
-    liveness::{
-        healer::{LOST_FOR, LostPeer},
-        suspicions::SuspicionCounts,
-    },
+    liveness::{healer::LostPeer, suspicions::SuspicionCounts},
     table::{
         Dialled,
         budgets::{Budget, Budgets, author_rate},
@@ -34,6 +31,7 @@ use super::{
     },
     tags::TagSnapshot,
 };
+use crate::core::timings::RECONNECT;
 
 /// A snapshot of a membership. Readers may hold it for any time without blocking the writer.
 #[derive(Debug, Clone)]
@@ -206,7 +204,7 @@ impl View {
         let entry = self.entry(peer);
         let missing = known.missing.get(peer).filter(|missing| {
             let is_silent = entry.is_none_or(|entry| entry.is_overdue(now));
-            is_silent && now < missing.since + LOST_FOR
+            is_silent && now < missing.since + RECONNECT.lost_for
         });
         let gone = known.tombstones.get(peer).filter(|gone| now < gone.until);
         let refused = known.refusals.last(peer);
@@ -232,7 +230,7 @@ impl View {
             departed: gone.map(|gone| tombstone_to_wire(gone, now)),
             lost: missing.map(|missing| Lost {
                 age: now.saturating_sub(missing.since),
-                given_up_in: (missing.since + LOST_FOR).saturating_sub(now),
+                given_up_in: (missing.since + RECONNECT.lost_for).saturating_sub(now),
             }),
         }
     }

@@ -21,10 +21,11 @@ use rand::{
     seq::{IteratorRandom, SliceRandom},
 };
 
-use super::{ACTIVE_VIEW, Backoff, FIRST, Priority};
+use super::{ACTIVE_VIEW, Backoff, Priority};
 use crate::core::{
     membership::{Entry, Membership},
     scale::ENOUGH_NEIGHBOURS,
+    timings::RECONNECT,
 };
 
 /// The number of low-priority requests that come first. Origin: a guess; three in four nodes have a
@@ -42,12 +43,6 @@ const MAX_HINTS: usize = 8;
 /// How many likely peers are tried in one round. Origin: a connected node lacks two neighbours at
 /// most.
 const LIKELY_PER_ROUND: usize = 2;
-/// The longest time between rounds in a private network, where the search ends by itself. Origin: a
-/// reachable
-/// peer has responded by then.
-const ROUND: Duration = Duration::from_secs(3);
-/// When a peer is tried again, since a firewall may have opened. Origin: a guess.
-const RETRY_AFTER: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug, Default)]
 pub(super) struct NeighbourSearch {
@@ -72,7 +67,7 @@ impl NeighbourSearch {
         if !self.hints.contains(&peer) {
             self.hints.truncate(MAX_HINTS - 1);
             self.hints.push_front(peer);
-            self.backoff.hurry(now + FIRST);
+            self.backoff.hurry(now + RECONNECT.first_backoff);
         }
     }
 
@@ -104,7 +99,7 @@ impl NeighbourSearch {
         let is_mixing = has_slot && self.n_rounds < LOW_PRIORITY_REQUESTS;
         let is_needed = !members.is_isolated() && (is_mixing || members.wants_neighbours());
         // HyParView refills a slot from its passive view first.
-        self.backoff.observe(is_needed, now, FIRST);
+        self.backoff.observe(is_needed, now, RECONNECT.first_backoff);
         if !is_needed {
             self.tried.clear();
         }
@@ -114,7 +109,7 @@ impl NeighbourSearch {
         self.n_rounds = self.n_rounds.saturating_add(1);
         self.backoff.attempted(now, rng.random());
         if members.is_private() {
-            self.backoff.hurry(now + ROUND);
+            self.backoff.hurry(now + RECONNECT.search_round);
         }
         let others = members.entries().map(|entry| &**entry).filter(|entry| {
             !entry.is_overdue(now) && !members.neighbours().contains(&entry.node_id())
@@ -142,14 +137,14 @@ impl NeighbourSearch {
     ) -> Vec<PublicKey> {
         self.tried.retain(|peer, (at, addrs)| {
             let is_unchanged = |entry: &Entry| entry.announcement.addrs == *addrs;
-            now < *at + RETRY_AFTER && members.entry(peer).is_some_and(is_unchanged)
+            now < *at + RECONNECT.search_retry && members.entry(peer).is_some_and(is_unchanged)
         });
         let untried = others.iter().filter(|entry| !self.tried.contains_key(&entry.node_id()));
         let (likely, rest): (Vec<&Entry>, Vec<_>) = untried.partition(|entry| {
             members.is_configured(&entry.node_id()) || self.hints.contains(&entry.node_id())
         });
         if likely.len() > LIKELY_PER_ROUND && self.tried.len() < MAX_TRIED {
-            self.backoff.hurry(now + FIRST);
+            self.backoff.hurry(now + RECONNECT.first_backoff);
         }
         let n_random = SAMPLES[round.min(SAMPLES.len() - 1)].saturating_sub(self.tried.len());
         let mut chosen = likely.into_iter().sample(rng, LIKELY_PER_ROUND);

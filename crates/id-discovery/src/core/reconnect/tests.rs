@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 use id_proto::iroh_base::SecretKey;
 
 use super::*;
+use crate::core::timings::RECONNECT;
 
 const T: Duration = Duration::from_secs(1000);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -61,9 +62,9 @@ fn peer_that_left_is_retried_only_if_configured() {
     candidates.observe(Connectivity::Isolated, T);
     find(&mut candidates, [1], T);
     assert_eq!(taken(&mut candidates, T), 0, "the news is old");
-    let tried = candidates.take_due(T + WAIT_AFTER_LEAVE, |_| false, || 0.5);
+    let tried = candidates.take_due(T + RECONNECT.wait_after_leave, |_| false, || 0.5);
     assert_eq!(tried, [peer(2)]);
-    let later = T + WAIT_AFTER_LEAVE;
+    let later = T + RECONNECT.wait_after_leave;
     find(&mut candidates, [1], later);
     assert_eq!(taken(&mut candidates, later), 1, "it is back");
 }
@@ -85,12 +86,15 @@ fn isolated_node_backs_off_but_never_stops() {
 fn connected_node_waits_for_gossip_then_dials_unheard_peers() {
     let mut candidates = connected();
     find(&mut candidates, [1, 2], T);
-    assert_eq!(candidates.due(), Some(T + GOSSIP_WAIT));
+    assert_eq!(candidates.due(), Some(T + RECONNECT.gossip_wait));
     let heard = peer(1).id;
-    assert_eq!(candidates.take_due(T + GOSSIP_WAIT, |id| *id == heard, || 0.5), [peer(2)]);
-    assert_eq!(candidates.due(), Some(T + GOSSIP_WAIT + RETRY_INTERVAL));
     assert_eq!(
-        taken(&mut candidates, T + GOSSIP_WAIT + RETRY_INTERVAL),
+        candidates.take_due(T + RECONNECT.gossip_wait, |id| *id == heard, || 0.5),
+        [peer(2)]
+    );
+    assert_eq!(candidates.due(), Some(T + RECONNECT.gossip_wait + RECONNECT.candidate_interval));
+    assert_eq!(
+        taken(&mut candidates, T + RECONNECT.gossip_wait + RECONNECT.candidate_interval),
         2,
         "a peer that is no longer heard is dialled too"
     );
@@ -104,7 +108,7 @@ fn configured_peer_is_retried_until_removed() {
     let mut last = T;
     while last < T + 24 * HOUR {
         let now = candidates.due().unwrap();
-        assert!(now - last <= RETRY_INTERVAL, "{:?}", now - last);
+        assert!(now - last <= RECONNECT.candidate_interval, "{:?}", now - last);
         assert_eq!(taken(&mut candidates, now), 1);
         last = now;
     }
@@ -132,10 +136,10 @@ fn address_change_resets_backoff_for_dns_but_not_mdns() {
     for source in [Source::Dns, Source::Mdns] {
         let peer = peer(source as u8);
         candidates.add(peer.clone(), source, T, 0.0);
-        candidates.take_due(T + GOSSIP_WAIT, |_| false, || 0.5);
+        candidates.take_due(T + RECONNECT.gossip_wait, |_| false, || 0.5);
         let moved = peer.with_ip_addr(([192, 0, 2, 1], 2).into());
-        candidates.add(moved, source, T + GOSSIP_WAIT, 0.0);
-        let n_tried = taken(&mut candidates, T + GOSSIP_WAIT);
+        candidates.add(moved, source, T + RECONNECT.gossip_wait, 0.0);
+        let n_tried = taken(&mut candidates, T + RECONNECT.gossip_wait);
         assert_eq!(n_tried, usize::from(source == Source::Dns), "{source:?}");
     }
 }
@@ -199,9 +203,9 @@ fn sybil_candidates_do_not_starve_configured_ones() {
 fn isolation_resets_all_backoffs() {
     let mut candidates = connected();
     find(&mut candidates, [1, 2, 3], T);
-    candidates.take_due(T + GOSSIP_WAIT, |_| true, || 0.5);
-    candidates.observe(Connectivity::Isolated, T + GOSSIP_WAIT);
-    assert_eq!(taken(&mut candidates, T + GOSSIP_WAIT), 3);
+    candidates.take_due(T + RECONNECT.gossip_wait, |_| true, || 0.5);
+    candidates.observe(Connectivity::Isolated, T + RECONNECT.gossip_wait);
+    assert_eq!(taken(&mut candidates, T + RECONNECT.gossip_wait), 3);
 }
 
 #[test]
@@ -226,10 +230,10 @@ fn candidate_is_removed_only_by_its_source() {
 
 #[test]
 fn early_join_waits_for_mdns_responses() {
-    let (mut candidates, now) = (Candidates::default(), MDNS_ANSWERED / 2);
+    let (mut candidates, now) = (Candidates::default(), RECONNECT.mdns_response_time / 2);
     candidates.observe(Connectivity::Connected, now);
     candidates.observe_table(Some(2), now, || 0.5);
     assert!(candidates.is_join_pending(|_| true, now));
-    assert_eq!(candidates.due(), Some(MDNS_ANSWERED));
-    assert!(!candidates.is_join_pending(|_| true, MDNS_ANSWERED));
+    assert_eq!(candidates.due(), Some(RECONNECT.mdns_response_time));
+    assert!(!candidates.is_join_pending(|_| true, RECONNECT.mdns_response_time));
 }

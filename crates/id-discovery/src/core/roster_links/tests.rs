@@ -8,13 +8,14 @@ use super::*;
 use crate::core::{
     keyring::{ActiveNetworks, SigningKeys},
     sync_queue::SyncKind,
+    timings::ROSTER_SYNC,
 };
 
 const UNIX: u64 = 1_800_000_000;
 const T: Duration = Duration::from_secs(1000);
 const LEASE: u32 = 86_400;
 /// How long a neighbour with a small roster may have more records.
-const LAG: Duration = BATCH_GAP.saturating_mul(LAG_GAPS);
+const LAG: Duration = ROSTER_SYNC.batch_gap.saturating_mul(LAG_GAPS);
 
 fn key(seed: u8) -> SecretKey {
     SecretKey::from_bytes(&[seed; 32])
@@ -205,8 +206,8 @@ fn newcomer_gets_records_once_its_own_has_arrived() {
     assert!(!operator.updates(T).contains_key(&id(9)));
     operator.admit(9, T);
     assert_eq!(operator.updates(T)[&id(9)].records.len(), 2);
-    operator.admit(11, T + ADMISSION_TIME);
-    let update = &operator.updates(T + ADMISSION_TIME)[&id(8)];
+    operator.admit(11, T + ROSTER_SYNC.admission);
+    let update = &operator.updates(T + ROSTER_SYNC.admission)[&id(8)];
     assert_eq!((update.kind, update.records.len()), (UpdateKind::Partial, 0));
 }
 
@@ -260,16 +261,16 @@ fn lost_batch_is_pulled_by_the_node_that_lacks_it() {
 fn earlier_release_gets_spaced_notices_but_revocations_at_once() {
     let (mut operator, _) = pair();
     operator.link(&[2, 3], T);
-    assert_eq!(operator.requests(T + GREETING_TIME), [SyncKind::Pull]);
+    assert_eq!(operator.requests(T + ROSTER_SYNC.greeting), [SyncKind::Pull]);
     let now = 2 * T;
     operator.admit(10, now);
     assert_eq!(operator.requests(now), [SyncKind::Notice]);
-    let soon = now + NOTICE_GAP / 4;
+    let soon = now + ROSTER_SYNC.notice_gap / 4;
     (11..15).for_each(|seed| operator.admit(seed, soon));
     assert_eq!(operator.requests(soon), []);
-    assert_eq!(operator.requests(now + NOTICE_GAP), [SyncKind::Notice]);
-    operator.revoke(10, now + NOTICE_GAP);
-    assert_eq!(operator.requests(now + NOTICE_GAP), [SyncKind::Notice]);
+    assert_eq!(operator.requests(now + ROSTER_SYNC.notice_gap), [SyncKind::Notice]);
+    operator.revoke(10, now + ROSTER_SYNC.notice_gap);
+    assert_eq!(operator.requests(now + ROSTER_SYNC.notice_gap), [SyncKind::Notice]);
 }
 
 #[test]
@@ -296,5 +297,8 @@ fn difference_is_pulled_late_while_records_keep_arriving() {
         operator.send(&mut member, *now);
         member.requests(*now) == [SyncKind::Pull]
     });
-    assert!((MAX_DIFFERENCE..MAX_DIFFERENCE + LAG).contains(&(pulled.unwrap().1 - T)));
+    assert!(
+        (ROSTER_SYNC.max_difference..ROSTER_SYNC.max_difference + LAG)
+            .contains(&(pulled.unwrap().1 - T))
+    );
 }

@@ -15,21 +15,12 @@ use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 
 use crate::core::{
     AccessList, Now,
-    backoff::{Backoff, FIRST},
+    backoff::Backoff,
     interface::{Priority, TopicOutput},
     keyring::Restrictions,
     membership::{FEW_NEIGHBOURS, Membership, TopicPlan},
-    scale::{LINGER, LINK_TIME},
+    timings::{HANDOVER, RECONNECT},
 };
-
-/// How long a removed secret is served, unless its topic is confined. Origin: a keyring spreads
-/// within seconds, and the operator has confirmed before that all members have the new secret.
-const REMOVED_FOR: Duration = Duration::from_secs(10);
-/// How long a confined topic is kept for members that lag. They still serve the revoked node, so they
-/// are cut off in the end. Origin: a guess; far longer than a starved machine needs for a pull.
-const CONFINED_FOR: Duration = Duration::from_secs(300);
-/// The interval of reviews while there are several topics. Origin: a review reads the table.
-const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The secrets that a node has to follow.
 #[derive(Debug, Clone)]
@@ -199,7 +190,7 @@ impl Switch {
         if self.due().is_none_or(|due| now.mono < due) {
             return;
         }
-        self.review_at = now.mono + REVIEW_INTERVAL;
+        self.review_at = now.mono + HANDOVER.review_interval;
         for joined in self.joined.iter_mut().filter(|it| it.removed_at.is_none()) {
             joined.request_links(members, rng, now.mono);
         }
@@ -216,11 +207,11 @@ impl Switch {
             let is_spare = !is_last && !has_best_link;
             let stays = match it.vacated_at {
                 _ if is_spare && !is_needed => false,
-                Some(at) => now.mono < at + LINGER,
+                Some(at) => now.mono < at + HANDOVER.linger,
                 None if self.restrictions.confined.contains(&tag) => {
-                    now.mono < removed_at + CONFINED_FOR
+                    now.mono < removed_at + HANDOVER.confined_for
                 }
-                None => now.mono < removed_at + REMOVED_FOR || members.is_filling(),
+                None => now.mono < removed_at + HANDOVER.removed_for || members.is_filling(),
             };
             // Peers that have followed a keyring need no leave, which would cost all a broadcast.
             if !stays && (is_needed || !self.has_keyring) {
@@ -246,7 +237,7 @@ impl Joined {
                 && (n_links == 0 || n_links < FEW_NEIGHBOURS && has_secret)
         };
         let neighbours = || members.neighbours().iter().copied().filter(is_promising);
-        let delay = if members.is_large() { LINK_TIME } else { FIRST };
+        let delay = if members.is_large() { HANDOVER.link } else { RECONNECT.first_backoff };
         self.requests.observe(neighbours().next().is_some() && !members.is_isolated(), now, delay);
         if self.requests.due().is_none_or(|due| now < due) || members.is_overloaded(now) {
             return;

@@ -16,15 +16,8 @@ use crate::core::{
     roster_links::{RosterLinks, RosterUpdate},
     scale::LARGE,
     sync_queue::{SyncJob, SyncKind, SyncQueue},
+    timings::ROSTER_SYNC,
 };
-
-/// How long a node of a large network expects a newer keyring from its neighbours, before it asks a
-/// peer that announces it. All would ask the first. Origin: a guess; ten slow hops.
-const NEIGHBOURS_FIRST: Duration = Duration::from_secs(5);
-
-/// Interval of the pulls of a node that needs a sponsor, or of an operator that has yet to see its
-/// roster at another member. Origin: half of the minute within which a node recovers.
-const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct Syncer {
@@ -80,7 +73,7 @@ impl Syncer {
             KeyringHint::Has(peer, version) if version > secrets.version() => {
                 let can_wait = view.entries.len() > LARGE && self.links.has_updates();
 
-                let from = if can_wait { now + NEIGHBOURS_FIRST } else { now };
+                let from = if can_wait { now + ROSTER_SYNC.neighbours_first } else { now };
                 self.schedule.note(peer, version, view.entries.len(), from, self.rng.random());
             }
             KeyringHint::Has(..) => {}
@@ -192,7 +185,7 @@ impl Syncer {
             self.unqueued.extend(neighbour.map(EndpointAddr::from));
         }
         if is_needed {
-            self.retry_at.get_or_insert(now + RETRY_INTERVAL);
+            self.retry_at.get_or_insert(now + ROSTER_SYNC.unsure_interval);
         }
     }
 

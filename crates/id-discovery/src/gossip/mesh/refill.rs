@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::MIN_NEIGHBOURS;
-use crate::core::scale::{ENOUGH_NEIGHBOURS, JOIN_TIME};
+use crate::core::{scale::ENOUGH_NEIGHBOURS, timings::SURGE};
 
 /// Refusals in a row after which a node with enough neighbours gives up. Origin: a guess; three in
 /// four nodes of a large network have a free slot.
@@ -35,7 +35,7 @@ impl Refill {
     }
 
     pub(super) fn on_forwarded(&mut self, now: Duration) {
-        self.joining_until = now + JOIN_TIME;
+        self.joining_until = now + SURGE.join;
     }
 
     /// Returns whether a request is worth its connection in a large network.

@@ -17,28 +17,18 @@ use crate::core::{
     membership::{Entry, Membership, announce::jitter, neighbours::FEW_NEIGHBOURS, table::Dialled},
     overlay::ACTIVE_VIEW,
     roster::ReservedNames,
+    timings::RECONNECT,
 };
 
-/// How long a lost peer is redialled. Origin: a guess; a machine that was off for a month is set up
-/// anew.
-pub(in crate::core::membership) const LOST_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Minimum gap between two redials by this node; a quarter of it after a recent loss. Origin: a
-/// dial of a dead peer takes as long.
-pub(in crate::core::membership) const GAP: Duration = Duration::from_secs(10);
-/// The gap between dials of long-lost ephemeral members is [`GAP`] for each, up to this many. Origin:
-/// one dial a minute. If that many are alive in another partition, they dial once in [`GAP`] too.
+/// The gap between dials of long-lost ephemeral members is one redial gap for each, up to this many.
+/// Origin: one dial a minute. If that many are alive in another partition, they together dial once in
+/// each redial gap too.
 const MAX_SLOW_GAPS: usize = 6;
-/// The shortest interval for one peer. Origin: with jitter and a merge, lists are right in 45 s.
-const INTERVAL: Duration = Duration::from_secs(25);
-/// How long the overlay's dial of a peer replaces the healer's. Origin: more than its longest pause.
-const TAKEN_OVER_FOR: Duration = Duration::from_secs(35);
-/// How long after a loss dials are more frequent. Origin: most outages end by then.
-const RECENT: Duration = Duration::from_secs(300);
 /// Later, all nodes together dial a peer once per time since its loss divided by this. Origin: after
 /// a one-day split, partitions of a few nodes should still merge within a minute.
 const INTERVAL_DIVISOR: u32 = 4320;
 /// Maximum number of lost peers. Origin: more than a node of a large network dials within
-/// [`LOST_FOR`].
+/// `RECONNECT.lost_for`.
 pub(in crate::core::membership) const MAX_LOST: usize = 256;
 
 /// The evidence that a lost peer was real and can be dialled. Keys and addresses are free, so Sybil
@@ -78,19 +68,21 @@ pub(in crate::core::membership) struct Redial {
 
 impl LostPeer {
     fn is_recent(&self, now: Duration) -> bool {
-        now < self.since + RECENT
+        now < self.since + RECONNECT.recent_loss
     }
 
     /// Returns the mean time between this node's dials, in a network of `n_nodes`.
     fn interval(&self, n_nodes: usize, now: Duration) -> Duration {
-        let (each, n_neighbours) = match now.checked_sub(self.since + RECENT) {
-            None => (GAP / 10, ACTIVE_VIEW),
-            Some(age) => {
-                (GAP.max(age / INTERVAL_DIVISOR), ACTIVE_VIEW + age.div_duration_f64(GAP) as usize)
-            }
+        let (each, n_neighbours) = match now.checked_sub(self.since + RECONNECT.recent_loss) {
+            None => (RECONNECT.redial_gap / 10, ACTIVE_VIEW),
+            Some(age) => (
+                RECONNECT.redial_gap.max(age / INTERVAL_DIVISOR),
+                ACTIVE_VIEW + age.div_duration_f64(RECONNECT.redial_gap) as usize,
+            ),
         };
         let n = if self.priority == RetryPriority::Neighbour { n_neighbours } else { n_nodes };
-        each.saturating_mul(n.min(n_nodes) as u32).clamp(INTERVAL, LOST_FOR)
+        each.saturating_mul(n.min(n_nodes) as u32)
+            .clamp(RECONNECT.redial_interval, RECONNECT.lost_for)
     }
 }
 
@@ -128,7 +120,9 @@ impl PartitionHealer {
         admits: impl Fn(&PublicKey) -> bool,
         now: Duration,
     ) {
-        let until = |it: &LostPeer| it.since + if it.has_left { RECENT } else { LOST_FOR };
+        let until = |it: &LostPeer| {
+            it.since + if it.has_left { RECONNECT.recent_loss } else { RECONNECT.lost_for }
+        };
         self.0.retain(|peer, it| admits(peer) && now < until(it));
     }
 
@@ -192,7 +186,7 @@ impl Membership {
         now: Duration,
     ) -> Option<EndpointAddr> {
         let lost = self.healer.0.get_mut(&peer)?;
-        lost.dial_at = lost.dial_at.max(now + TAKEN_OVER_FOR);
+        lost.dial_at = lost.dial_at.max(now + RECONNECT.taken_over_for);
         self.dials.queue_redial(peer, lost.priority, lost.dial_at);
         let entry = lost.entry.clone();
         Some(self.search_addr(self.dialable(&entry.announcement)))
@@ -233,7 +227,7 @@ impl Membership {
             return None;
         }
         if lost.is_recent(now) {
-            return Some(Redial { gap: GAP / 4, is_brief: true });
+            return Some(Redial { gap: RECONNECT.redial_gap / 4, is_brief: true });
         }
         lost.n_dials = lost.n_dials.wrapping_add(1);
         let is_brief = !lost.n_dials.is_multiple_of(backoff::FULL_EVERY);
@@ -244,6 +238,6 @@ impl Membership {
             }
             false => 1,
         };
-        Some(Redial { gap: GAP * n_gaps as u32, is_brief })
+        Some(Redial { gap: RECONNECT.redial_gap * n_gaps as u32, is_brief })
     }
 }

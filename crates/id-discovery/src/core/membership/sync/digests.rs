@@ -11,13 +11,13 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
-use crate::core::{failure_detector::FailureTimeout, membership::announce::jitter, scale::LARGE};
+use crate::core::{
+    failure_detector::FailureTimeout, membership::announce::jitter, scale::LARGE, timings::SURGE,
+};
 
 /// Maximum number of this node's former digests that still count as a match. Origin: more changes
 /// than a network of the largest size has in flight.
 const MAX_RECENT: usize = 64;
-/// The longest that a surge delays a sync. Origin: a third of the time in which lists must be right.
-const SURGE_GAP: Duration = Duration::from_secs(15);
 /// The steps for which a changed digest waits for a ping. Origin: the longest gap between pings.
 const PIGGYBACK_STEPS: u32 = 5;
 /// A neighbour's table is clearly larger if it has one more entry for this many, so the sync is
@@ -171,7 +171,7 @@ impl Digests {
 
     /// Returns the neighbours whose tables differ, each with the time to sync from it.
     ///
-    /// Tables always differ in a surge, so one sync per [`SURGE_GAP`] checks for gaps until `calm_at`.
+    /// Tables always differ in a surge, so one sync per `SURGE.sync_gap` checks for gaps until `calm_at`.
     pub(in crate::core::membership) fn differing(
         &self,
         calm_at: Duration,
@@ -188,7 +188,7 @@ impl Digests {
             let has_caught_up = link.is_early && n >= n_theirs;
             let due = if has_caught_up { due + time_in_flight(n) } else { due };
             let calm_at = if n_theirs > n { calm_at } else { calm_at + time_in_flight(n) / 2 };
-            Some((due.max(calm_at.min(due.max(self.synced_at) + SURGE_GAP)), *peer))
+            Some((due.max(calm_at.min(due.max(self.synced_at) + SURGE.sync_gap)), *peer))
         })
     }
 

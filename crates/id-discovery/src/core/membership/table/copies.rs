@@ -12,7 +12,7 @@ use crate::core::{
         Effect, Entry, Membership, Now, Removal, TagState, Topic, event::Provenance,
         liveness::challenges::Stage,
     },
-    scale::LINGER,
+    timings::HANDOVER,
 };
 
 impl Membership {
@@ -109,7 +109,7 @@ impl Membership {
     /// Applies the leave of a listed peer to its topic. Returns whether the peer has left the network.
     ///
     /// A peer that lags may have moved on, so it is challenged. It counts as having left only if it
-    /// fails to respond. No peer moves on until [`LINGER`] after this node has followed, however.
+    /// fails to respond. No peer moves on until `HANDOVER.linger` after this node has followed, however.
     pub(in crate::core::membership) fn is_final_leave(
         &mut self,
         leave: &SignedLeave,
@@ -123,7 +123,7 @@ impl Membership {
         if self.drop_announcement(tag, &peer, now) {
             return false;
         }
-        let is_late = |at: Duration| now.mono >= at + LINGER;
+        let is_late = |at: Duration| now.mono >= at + HANDOVER.linger;
         let may_have_moved =
             |it: &&mut Topic| it.is_removed && it.superseded_at.is_none_or(is_late);
         let Some(topic) = self.topic_mut(tag).filter(may_have_moved) else { return true };

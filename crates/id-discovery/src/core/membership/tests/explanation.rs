@@ -11,10 +11,12 @@ use id_proto::{
 use super::fixture::{
     Peer, VERIFY_GAP, World, effects_of, forge, gossip_message, probed, secret, secs,
 };
-use crate::core::membership::{
-    Event, Refusal,
-    liveness::healer::LOST_FOR,
-    table::{budgets::AUTHOR_BURST, refusals::MAX_REFUSED, tombstones::MAX_DEPARTED},
+use crate::core::{
+    membership::{
+        Event, Refusal,
+        table::{budgets::AUTHOR_BURST, refusals::MAX_REFUSED, tombstones::MAX_DEPARTED},
+    },
+    timings::RECONNECT,
 };
 
 fn explained(world: &mut World, peer: PublicKey) -> Explanation<SignedAnnouncement> {
@@ -253,7 +255,7 @@ fn lost_peer_is_shown_until_abandoned() {
     assert_eq!(shown.entry.unwrap().announcement, announcement);
     assert_eq!(shown.departed.unwrap().reason.as_str(), "probe_failed");
     let lost = shown.lost.unwrap();
-    assert_eq!((lost.age, lost.given_up_in), (secs(3), LOST_FOR - secs(3)));
+    assert_eq!((lost.age, lost.given_up_in), (secs(3), RECONNECT.lost_for - secs(3)));
     assert_eq!(shown.last_dial.unwrap().end.as_str(), "timeout");
     let next = shown.next_dial.unwrap();
     assert_eq!(next.why.as_str(), "lost");
@@ -263,7 +265,7 @@ fn lost_peer_is_shown_until_abandoned() {
     let refused = Event::Probed { peer: peer.id(), answer: Err(FailKind::Refused) };
     world.handle(refused);
     assert_eq!(last_dial(&mut world, peer.id()).unwrap(), (Duration::ZERO, "refused".to_owned()));
-    world.advance(LOST_FOR);
+    world.advance(RECONNECT.lost_for);
     let shown = explained(&mut world, peer.id());
     assert!(shown.lost.is_none() && shown.departed.is_none() && shown.next_dial.is_none());
 }

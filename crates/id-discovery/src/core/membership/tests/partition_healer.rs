@@ -7,11 +7,9 @@ use id_proto::iroh_base::PublicKey;
 
 use super::fixture::{Peer, World, announced, asked_for_table, effects_of, probed, secs};
 use crate::core::{
-    membership::{
-        DialReason, Effect, Event, SyncEnd,
-        liveness::healer::{GAP, LOST_FOR, MAX_LOST},
-    },
+    membership::{DialReason, Effect, Event, SyncEnd, liveness::healer::MAX_LOST},
     roster::ReservedNames,
+    timings::RECONNECT,
 };
 
 fn joined(effects: &[Effect]) -> Vec<PublicKey> {
@@ -176,7 +174,7 @@ fn lost_peers_are_dialled_in_turn_at_a_bounded_rate() {
     while world.now.mono < end {
         for (at, effect) in world.run_for(secs(1)) {
             for peer in probed(&[effect]) {
-                assert!(last.is_none_or(|last| at >= last + GAP / 4), "too soon");
+                assert!(last.is_none_or(|last| at >= last + RECONNECT.redial_gap / 4), "too soon");
                 last = Some(at);
                 asked.push(peer);
                 world.handle(Event::Probed { peer, answer: Err(FailKind::Timeout) });
@@ -254,7 +252,7 @@ fn departed_ephemeral_members_share_one_dial_a_minute() {
 fn lost_peer_is_eventually_abandoned() {
     let (mut world, _) = with_lost_neighbour();
     let mut dials = Vec::new();
-    while world.now.mono < LOST_FOR + secs(3600) {
+    while world.now.mono < RECONNECT.lost_for + secs(3600) {
         // One dial at a time: each ends before the next starts.
         let next = world.node.next_deadline();
         for peer in probed(&effects_of(world.run_until(next))) {
@@ -263,7 +261,10 @@ fn lost_peer_is_eventually_abandoned() {
         }
     }
     let last = *dials.last().unwrap();
-    assert!(last > LOST_FOR - secs(3600) && last < LOST_FOR + secs(400), "{last:?}");
+    assert!(
+        last > RECONNECT.lost_for - secs(3600) && last < RECONNECT.lost_for + secs(400),
+        "{last:?}"
+    );
     assert_eq!(world.node.lost().count(), 0);
     let within = |days: std::ops::Range<u64>| {
         let days = secs(days.start * 86_400)..secs(days.end * 86_400);
