@@ -43,8 +43,8 @@ pub struct PeerAnnouncement {
     pub blob_count: u64,
     /// The creation time by the author's clock, in Unix seconds.
     pub timestamp_secs: u64,
-    /// The sequence number: Unix milliseconds, strictly increasing for each author, even across
-    /// restarts and clock steps.
+    /// The sequence number, strictly increasing for each author, even across restarts and clock
+    /// steps. A run begins near its start time in Unix milliseconds.
     pub seq: u64,
     /// The tag of the author's network.
     pub network_tag: NetworkTag,

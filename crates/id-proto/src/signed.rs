@@ -23,7 +23,7 @@ pub trait Statement: sealed::DecodeWithKey + Sized {
     /// Returns the key that must have signed the statement.
     fn author(&self) -> PublicKey;
 
-    /// Returns the author's sequence number: Unix milliseconds, strictly increasing.
+    /// Returns the author's sequence number, which increases strictly.
     fn seq(&self) -> u64;
 
     /// Returns the tag of the statement's network.
