@@ -249,10 +249,12 @@ class Tests(unittest.IsolatedAsyncioTestCase):
         self.assertEqual((program.returncode, program.stderr), (0, b""))
 
     async def test_iterators_survive_cancellation(self) -> None:
-        async with two() as (ash, birch):
-            events, connections = ash.events(), ash.accept()
-            heard, said = ash.join_topic(bytes(32), "role"), birch.join_topic(bytes(32), "role")
+        async with asyncio.timeout(40), await start() as ash, contextlib.AsyncExitStack() as stack:
+            events, connections, heard = ash.events(), ash.accept(), ash.join_topic(bytes(32), "role")
+            # With a peer, a call could return its event before it is cancelled.
             await cancel_next(events, connections, heard)
+            birch = await stack.enter_async_context(await start(ash.ticket, role="asker"))
+            said = birch.join_topic(bytes(32), "role")
             self.assertEqual((await anext(events)).peer.id, birch.id)
             connection = await birch.connect(ash.id, ECHO)
             accepted = await anext(connections)

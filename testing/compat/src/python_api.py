@@ -4,6 +4,7 @@ Compares public names and signatures, then runs the release's tests.
 """
 
 import ast
+import asyncio
 import re
 import sys
 import unittest
@@ -127,6 +128,29 @@ def current(suite: unittest.TestSuite) -> Iterator[unittest.TestCase]:
             yield test
 
 
+async def cancel_next(*iterators: Any) -> None:
+    """Replaces the released helper, which drops an item that arrives before the cancellation."""
+    for iterator in iterators:
+        waiting = asyncio.ensure_future(anext(iterator))
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        waiting.cancel()
+        await asyncio.wait([waiting])
+        if not waiting.cancelled():
+            put_back(iterator, waiting.result())
+
+
+def put_back(iterator: Any, item: object) -> None:
+    """Makes `item` the next one of an `Incoming`."""
+    function = iterator._function
+
+    async def once() -> object:
+        iterator._function = function
+        return item
+
+    iterator._function = once
+
+
 def run_tests(crate: Path) -> bool:
     original: Any = unittest.TestCase.assertRaisesRegex
 
@@ -135,6 +159,8 @@ def run_tests(crate: Path) -> bool:
 
     with mock.patch.object(unittest.TestCase, "assertRaisesRegex", assert_raises_regex):
         tests = unittest.TestSuite(current(unittest.defaultTestLoader.discover(str(crate / "tests"))))
+        if hasattr(module := sys.modules.get("test_async"), "cancel_next"):
+            vars(module)["cancel_next"] = cancel_next
         result = unittest.TextTestRunner().run(tests)
     return result.wasSuccessful() and result.testsRun > 0
 
