@@ -34,7 +34,7 @@ use self::{
     runner::{Measurement, Runner},
 };
 pub(super) use self::{
-    scale::{Scale, forming_rows, hundreds_rows, rest_rows, roster_rows},
+    scale::{Scale, forming_rows, overload_rows, rest_rows, roster_rows, thousand_rows},
     trial::TrialArgs,
 };
 use super::Report;

@@ -22,9 +22,10 @@ const SETTING: &str = "setting";
 /// How often a scenario with a single time runs. Origin: the fewest runs that have a median.
 const N_RUNS: usize = 3;
 /// The name and the header of each table.
-const TABLES: [(&str, [&str; 3]); 10] = [
+const TABLES: [(&str, [&str; 3]); 11] = [
     ("forming", ["figure", "id", "Serf"]),
-    ("hundreds", ["figure", "id", "Serf"]),
+    ("thousand", ["figure", "id", ""]),
+    ("overload", ["figure", "id", ""]),
     ("roster", ["figure", "`init` and `join`", "bare secret"]),
     ("faults", ["figure", "id", "Serf"]),
     ("settings", ["timeout or profile", "a crash is known to all after, s", "false events"]),
@@ -86,7 +87,8 @@ fn measure(
     };
     let parts = match table {
         "forming" => vec![faults::forming_rows(dir)?],
-        "hundreds" => vec![faults::hundreds_rows(dir)?],
+        "thousand" => vec![faults::thousand_rows(dir)?],
+        "overload" => vec![faults::overload_rows(dir)?],
         "roster" => vec![faults::roster_rows(dir)?],
         "faults" => vec![faults::fault_rows(dir)?],
         "settings" => vec![faults::setting_rows(dir)?],

@@ -66,9 +66,6 @@ enum Case {
     /// 300 start, one is revoked, and ten crash, on a saturated machine
     #[value(name = "form-300")]
     Form300,
-    /// 500 start, ten crash, and the rest are crawled
-    #[value(name = "form-500")]
-    Form500,
     /// 300 start, one is revoked, and ten crash, with clocks that are slowed fourfold
     #[value(name = "slow-300")]
     Slow300,
@@ -92,7 +89,6 @@ impl Case {
             Self::Form150 => 150,
             Self::Burst | Self::Starved => 200,
             Self::Form300 | Self::Slow300 => 300,
-            Self::Form500 => 500,
             Self::Slow1000 => 1000,
         }
     }
@@ -115,7 +111,10 @@ impl Case {
         let dir = tempfile::Builder::new().prefix("id-scale-").tempdir()?;
         let (programs, scratch) = (programs.to_owned(), dir.path().to_owned());
         let trial = Trial { kind, case: self, programs, scratch };
-        in_sandbox(&env::current_exe()?, &["scale", "--trial"], dir.path(), &trial)
+        let outcome = in_sandbox(&env::current_exe()?, &["scale", "--trial"], dir.path(), &trial)?;
+        // Progress, since the report comes only after the last run.
+        eprintln!("{}, {kind:?}: {outcome:.3?}", self.name());
+        Ok(outcome)
     }
 
     /// Runs the case with a roster, and with its peer after each of the first `n_of_peer` runs.
@@ -162,9 +161,7 @@ impl Case {
             (Self::Slow300 | Self::Slow1000, Figure::Revocation) => Some(12.0),
             (Self::Slow1000, Figure::CpuPerMember) => Some(0.8),
             (Self::Slow1000, Figure::BytesPerMember) => Some(1.0),
-            (Self::Form500, Figure::Complete) | (Self::Burst | Self::Starved, Figure::Rest) => {
-                Some(120.0)
-            }
+            (Self::Burst | Self::Starved, Figure::Rest) => Some(120.0),
             (_, Figure::Crashes) => Some(10.0),
             (Self::Idle, Figure::IdleCpu) => peer.map(|serf| 0.6 * serf),
             _ => None,
@@ -207,39 +204,47 @@ impl Scale {
 
 /// Returns the published figures of a network that forms.
 pub(crate) fn forming_rows(programs: &Path) -> Result<Vec<Row>> {
-    use Figure::{Complete, Cpu, Revocation, RevocationBytes, RevocationCpu};
-    let figures = [Complete, Cpu, Revocation, RevocationCpu, RevocationBytes];
+    use Figure::{Bytes, Complete, Cpu, Revocation, RevocationBytes, RevocationCpu};
+    let figures = [Complete, Cpu, Bytes, Revocation, RevocationCpu, RevocationBytes];
     published(Case::Form100, &figures, programs)
 }
 
-/// Returns the published figures of networks that saturate two cores while they form.
-pub(crate) fn hundreds_rows(programs: &Path) -> Result<Vec<Row>> {
-    use Figure::{Complete, Crashes, Crawl, FalseEvents, Revocation};
-    let smaller =
-        published(Case::Form300, &[Complete, Revocation, Crashes, FalseEvents], programs)?;
-    let larger = published(Case::Form500, &[Complete, Crashes, Crawl, FalseEvents], programs)?;
-    Ok([smaller, larger].concat())
-}
-
-/// Returns the published costs of a roster.
-pub(crate) fn roster_rows(programs: &Path) -> Result<Vec<Row>> {
+/// Returns the published figures of a thousand members with slowed clocks.
+pub(crate) fn thousand_rows(programs: &Path) -> Result<Vec<Row>> {
     use Figure::{
-        Bytes, Complete, Cpu, FalseEvents, IdleTraffic, Joins, NamedJoins, Private, Restart,
-        RestartEvents,
+        Busy, BytesPerMember, Complete, CpuPerMember, Crashes, FalseEvents, Revocation,
+        RevocationBusy,
     };
     #[rustfmt::skip]
     let figures = [
-        Complete, Cpu, Bytes, IdleTraffic, Private, Joins, NamedJoins, FalseEvents, Restart,
-        RestartEvents,
+        Complete, CpuPerMember, BytesPerMember, Busy, Revocation, RevocationBusy, Crashes,
+        FalseEvents,
     ];
-    published(Case::Life, &figures, programs)
+    published(Case::Slow1000, &figures, programs)
 }
 
-/// Runs a case three times, and returns a row for each figure.
+/// Returns the published figures of a network that saturates two cores while it forms.
+pub(crate) fn overload_rows(programs: &Path) -> Result<Vec<Row>> {
+    use Figure::{Busy, Complete, Crashes, FalseEvents, Revocation};
+    published(Case::Form300, &[Complete, Busy, Revocation, Crashes, FalseEvents], programs)
+}
+
+/// Returns the published costs of a roster that no other table has.
+pub(crate) fn roster_rows(programs: &Path) -> Result<Vec<Row>> {
+    use Figure::{FalseEvents, Joins, NamedJoins, Restart, RestartEvents};
+    published(Case::Life, &[Joins, NamedJoins, FalseEvents, Restart, RestartEvents], programs)
+}
+
+/// Runs a case as often as its table needs, and returns a row for each figure.
 fn published(case: Case, figures: &[Figure], programs: &Path) -> Result<Vec<Row>> {
-    // Serf has never formed these, and each attempt takes five minutes.
-    let n_of_peer = if matches!(case, Case::Form300 | Case::Form500) { 1 } else { 3 };
-    let (ours, theirs) = case.alternate(3, n_of_peer, programs)?;
+    let (n_runs, n_of_peer) = match case {
+        // A run takes half an hour.
+        Case::Slow1000 => (2, 0),
+        // This tests for correct lists, and compares no times.
+        Case::Form300 => (1, 0),
+        _ => (3, 3),
+    };
+    let (ours, theirs) = case.alternate(n_runs, n_of_peer, programs)?;
     Ok(case.rows(figures, &ours, &theirs))
 }
 

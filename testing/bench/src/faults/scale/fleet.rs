@@ -145,7 +145,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// Returns an `id-cli` command on a member's machine.
-    pub(super) fn cli(&self, member: usize, args: &str) -> Command {
+    fn cli(&self, member: usize, args: &str) -> Command {
         let mut cli = self.command(self.programs.join("id-cli"));
         cli.args(args.split(' ')).args(["--data-dir", &format!("n{member}")]);
         cli

@@ -1,7 +1,7 @@
 //! The phases of one run of a case, inside its sandbox, and their figures.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
     path::PathBuf,
     thread::{self, sleep},
@@ -12,7 +12,6 @@ use anyhow::{Context, Result};
 use id_harness::poll;
 use id_testbed::usage::Usage;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::{
     Case,
@@ -60,7 +59,6 @@ pub(super) enum Figure {
     RevocationBytes,
     RevocationBusy,
     Crashes,
-    Crawl,
     FalseEvents,
     Restart,
     RestartEvents,
@@ -90,7 +88,6 @@ impl Figure {
             Self::Restart => ("all restart: complete after, s", 1),
             Self::RestartEvents => ("members reported lost meanwhile", 0),
             Self::Crashes => ("ten crashes known after, s", 1),
-            Self::Crawl => ("complete crawl, s", 1),
             Self::FalseEvents => ("false events", 0),
         }
     }
@@ -152,8 +149,6 @@ impl<'a> Run<'a> {
             Case::Form300 | Case::Slow300 | Case::Slow1000 => {
                 self.revoke().and_then(|()| self.crash())
             }
-            Case::Form500 if kind == Kind::Serf => self.crash(),
-            Case::Form500 => self.crash().and_then(|()| self.crawl()),
             Case::Form150 | Case::Burst => Ok(()),
         }
     }
@@ -255,23 +250,6 @@ impl<'a> Run<'a> {
         let since = Instant::now();
         self.fleet.crash(10);
         self.await_lists(Figure::Crashes, since).map(drop)
-    }
-
-    fn crawl(&mut self) -> Result<()> {
-        let since = Instant::now();
-        let output = self.fleet.cli(1, "peers --depth -1 --json").output()?;
-        let took = since.elapsed().as_secs_f64();
-        let document: Value = serde_json::from_slice(&output.stdout)
-            .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
-        let peers = document["peers"].as_array().into_iter().flatten();
-        let is_complete =
-            peers.clone().filter(|it| it["status"] == "answered").count() == self.fleet.len();
-        if !is_complete {
-            let errors: BTreeSet<_> = peers.filter_map(|it| it["error"].as_str()).collect();
-            eprintln!("incomplete crawl after {took:.1} s: {} {errors:?}", document["summary"]);
-        }
-        self.outcome.insert(Figure::Crawl, is_complete.then_some(took));
-        Ok(())
     }
 
     fn cpu(&self) -> f64 {
