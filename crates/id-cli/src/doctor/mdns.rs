@@ -32,6 +32,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
              --no-mdns",
         ),
         (Ok(()), Some(ip), 0) => Finding::ok(STEP, format!("no member responds on {ip}")),
+        (Ok(()), Some(ip), 1) => Finding::ok(STEP, format!("1 member responds on {ip}")),
         (Ok(()), Some(ip), n) => Finding::ok(STEP, format!("{n} members respond on {ip}")),
     }
 }

@@ -103,10 +103,12 @@ fn sponsors(operator: &Operator, secrets: &Secrets) -> Result<Vec<EndpointAddr>>
     Ok([own].into_iter().chain(others.into_iter().map(|(_, it)| it.addr.clone())).collect())
 }
 
-/// Formats a time without months and years, whose average lengths leave odd remainders.
+/// Formats a time in days where that is exact, and never in months and years, whose average lengths
+/// leave odd remainders.
 fn in_days(time: std::time::Duration) -> String {
-    match time.as_secs() / 86_400 {
-        days @ 30.. => format!("{days} days"),
+    match (time.as_secs() / 86_400, time.as_secs() % 86_400) {
+        (1, 0) => "1 day".to_owned(),
+        (days @ 2.., 0) | (days @ 30.., _) => format!("{days} days"),
         _ => humantime::format_duration(time).to_string(),
     }
 }
