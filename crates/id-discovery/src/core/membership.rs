@@ -11,16 +11,23 @@
 //! | `table` | which statements are accepted, and which peers are stored |
 //! | `liveness` | which peers are suspected, challenged, removed and redialled |
 //! | `sync` | when a neighbour's table is fetched |
-//! | `dials` | when a dial starts, and which budget pays |
+//! | `dials` | when a dial starts, and which budget is charged for it |
 //! | `tags` | which large tags are fetched and held |
-//! | `topics` | in which secret's topic a statement is sent, and counts |
-//! | `restart` | which of these rest while a large network restarts |
+//! | `topics` | in which secret's topic a statement is sent, and in which it is accepted |
+//! | `restart` | which of these activities are suspended while a large network restarts |
 //! | `checkpoint` | when the peers are saved for the next run |
 //! | `view` | which state is shown for each peer |
 //!
-//! [`Membership`] connects them: `topology` handles changes of the `neighbours`, and `facade` the
-//! calls of the overlay and the runtime. A call that needs the private state of a component is in
-//! its module.
+//! [`Membership`] connects the components: `topology` handles changes of the `neighbours`, and
+//! `facade` the calls of the overlay and the runtime. A method that needs the private state of a
+//! component is defined in that component's module.
+//!
+//! Terms used in these modules:
+//!
+//! - A *step* is the unit of the failure detector's timers, one second by default.
+//! - A *watcher* is one of the two neighbours that a node names in its announcement.
+//! - A *recall* is a broadcast that requests a new announcement from one peer.
+//! - A *surge* is a period in which so many peers join that announcements are sent in batches.
 
 mod announce;
 mod checkpoint;
@@ -106,14 +113,16 @@ pub struct Membership {
     /// The access list of the topic that admits the most peers.
     access: Arc<AccessList>,
     names: ReservedNames,
-    /// The listed peers that have announced a name without an owner. Only they can conflict with a new member.
+    /// The listed peers that have announced a name which the roster does not reserve. Only these
+    /// peers can conflict with the name of a new member.
     unreserved: BTreeSet<PublicKey>,
     policy: Arc<AddressPolicy>,
     /// The relays that the local endpoint may use.
     relays: Vec<RelayUrl>,
     announcer: Announcer,
     table: Table,
-    /// The topic of the secret in use, those of the accepted secrets, and then the removed ones.
+    /// The topics by rank: that of the secret in use, then those of the other accepted secrets,
+    /// then those of the removed secrets.
     topics: Vec<Topic>,
     tombstones: Tombstones,
     presence: Presence,
@@ -133,7 +142,8 @@ pub struct Membership {
     tags: TagSets,
     restart: Option<Restart>,
     out: Outbox,
-    /// From the start of this node's last stall until its buffers are drained.
+    /// The period from the start of this node's last stall until the messages that were buffered
+    /// during the stall have been read.
     stall: Range<Duration>,
     /// The time of the last event, which is also the time of views.
     last_event: Duration,
@@ -232,7 +242,8 @@ impl Membership {
         std::mem::take(&mut self.out.outputs)
     }
 
-    /// Takes the outputs, and returns the ones that the public interface has.
+    /// Takes the outputs, and returns those that have a public [`Effect`]. The others are
+    /// discarded.
     fn take_effects(&mut self) -> Vec<Effect> {
         self.take_outputs().into_iter().filter_map(Output::into_effect).collect()
     }
@@ -273,7 +284,8 @@ impl Membership {
         }
         self.review_restart(now.mono);
         self.review_topics(now.mono);
-        // An isolated node judges no peer.
+        // An isolated node cannot tell a peer's failure from its own, so it runs no failure
+        // detection.
         if self.neighbours.hears_any() {
             self.resolve_suspicions(now);
             self.run_challenges(now);
@@ -299,7 +311,8 @@ impl Membership {
         self.run_dials(now.mono);
     }
 
-    /// Returns the next sync's time and source. Under heavy loss, only joins and merges do not wait.
+    /// Returns the next sync's time and source. Under heavy packet loss, syncs are postponed unless
+    /// they complete this node's join or merge two partitions.
     fn next_sync(&self) -> Option<(Duration, PublicKey)> {
         let optional_at =
             self.presence.has_synced().then(|| self.detector.health().optional_dial_at());
@@ -310,17 +323,19 @@ impl Membership {
             differing,
             optional_at.unwrap_or_default(),
         );
-        next.map(|(due, source)| (due.max(self.syncs_from()), source))
+        next.map(|(due, source)| (due.max(self.sync_allowed_at()), source))
     }
 
-    /// Returns the neighbours whose digest of an accepted topic differs, each with the time to sync from it.
+    /// Returns each neighbour whose digest of an accepted topic differs from this node's, with the
+    /// time to sync from it and the topic.
     fn differing(&self) -> impl Iterator<Item = (Duration, PublicKey, NetworkTag)> {
-        let calm_at = self.syncs.surge.until();
+        let surge_ends_at = self.syncs.surge.until();
         self.topics.iter().filter(|it| !it.is_removed).flat_map(move |topic| {
-            // Gossip brings most announcements of a new topic.
-            let from = topic.filling_until.filter(|_| self.is_large()).map(|_| calm_at);
+            // In a large network, gossip delivers most announcements of a new topic, so the sync
+            // waits for the end of the surge.
+            let from = topic.filling_until.filter(|_| self.is_large()).map(|_| surge_ends_at);
 
-            let differing = self.syncs.digests[&topic.tag].differing(calm_at);
+            let differing = self.syncs.digests[&topic.tag].differing(surge_ends_at);
 
             differing.map(move |(due, peer)| (due.max(from.unwrap_or_default()), peer, topic.tag))
         })
@@ -416,11 +431,11 @@ impl Membership {
         }
         // A stranger that never answered may be a Sybil identity, and is not redialled.
         if self.neighbours.contains(&peer) || self.healer.was_neighbour(&peer) {
-            self.lose(entry, RetryPriority::Neighbour, now.mono);
+            self.schedule_redials(entry, RetryPriority::Neighbour, now.mono);
         } else if entry.verified.is_some() {
-            self.lose(entry, RetryPriority::Answered, now.mono);
+            self.schedule_redials(entry, RetryPriority::Answered, now.mono);
         } else if self.is_private() && why != Removal::Unasked {
-            self.lose(entry, RetryPriority::Member, now.mono);
+            self.schedule_redials(entry, RetryPriority::Member, now.mono);
         }
     }
 }

@@ -23,16 +23,18 @@ use super::{
 };
 use crate::core::{failure_detector::FailureTimeout, timings::SURGE};
 
-/// The fewest and most announcements of which one is periodic; the others report a change. Origin:
-/// in a small network, periodic ones reveal partitions soon. In a large one they would be most of
-/// the traffic, and anti-entropy repairs tables at less cost.
-const MIN_HEARTBEATS: u64 = 2;
-const MAX_HEARTBEATS: u64 = 16;
-/// Between these limits, that number grows by one for this many peers. Origin: periodic
-/// announcements then cost 30 nodes 180 B/s each, and 100 nodes 60 B/s.
-const PEERS_PER_HEARTBEAT: u64 = 4;
-/// The number of peers from which it grows. Origin: up to here, the default interval is about as long.
-const GROWS_FROM: u64 = 16;
+/// The bounds of the interval factor k: periodic announcements use at most 1/k of the target rate
+/// at which a node receives announcements, which leaves the rest for changes. Origin: in a small
+/// network, frequent announcements reveal partitions soon. In a large one they would be most of the
+/// traffic, and anti-entropy repairs tables at less cost.
+const MIN_INTERVAL_FACTOR: u64 = 2;
+const MAX_INTERVAL_FACTOR: u64 = 16;
+/// Between its bounds, the interval factor grows by one for this many peers. Origin: periodic
+/// announcements then cost each node 180 B/s in a network of 30, and 60 B/s in a network of 100.
+const PEERS_PER_FACTOR_INCREMENT: u64 = 4;
+/// The number of peers above which the interval factor grows. Origin: at this size, the minimum
+/// factor gives about the default interval.
+const FACTOR_GROWS_FROM_PEERS: u64 = 16;
 
 /// The announced properties of a node that may change while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,12 +51,14 @@ pub struct OwnFacts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Audience {
     Nobody,
-    /// None responds. This node may be receiving nothing, and must not seem alive then.
+    /// No neighbour responds. This node may be unable to receive, and must then not announce itself
+    /// as alive.
     Silent,
     Responsive,
 }
 
-/// The topics of a statement about a peer, each with the sequence number of its announcement there.
+/// The topics in which to send a statement about a peer, each with the sequence number of that
+/// peer's announcement in the topic.
 type Subjects = [(NetworkTag, u64)];
 
 /// The source of all statements that this node signs.
@@ -63,38 +67,40 @@ pub(super) struct Announcer {
     signer: Signer,
     min_interval: Duration,
     max_received_per_sec: NonZeroU64,
-    /// One for each topic, in their order.
-    voices: Vec<Voice>,
-    /// The peers that a restart awaits. They count for the interval, or all of them would repeat
-    /// their announcements at that of an empty network.
+    /// The announcements in each topic, in the order of the membership's topics.
+    per_topic: Vec<TopicState>,
+    /// The number of peers in the last run, while a large network restarts. The interval is
+    /// computed for at least this many, or all nodes would announce at the short interval of an
+    /// empty network.
     pub(super) n_expected: usize,
     seq: Seq,
     schedule: AnnounceSchedule,
     pub(super) duplicates: Duplicates,
     /// Whether an announcement was withheld from silent neighbours.
     has_withheld: bool,
-    /// While the first announcement waits for lasting neighbours: the peer that forwarded the join.
+    /// The peer that forwarded this node's join. It is set while the first announcement waits for
+    /// other neighbours, which it can name as watchers.
     forwarder: Option<PublicKey>,
     is_leaving: bool,
 }
 
 /// This node's announcements in one topic.
 #[derive(Debug)]
-struct Voice {
-    claims: Claims,
+struct TopicState {
+    fields: TopicFields,
     /// The current announcement.
     own: SignedAnnouncement,
     /// The announcement that peers hold. `own` is newer while a change waits for the rate limit.
     last_broadcast: SignedAnnouncement,
-    /// The watchers in `last_broadcast`, which each poll of the links needs.
+    /// The watchers in `last_broadcast`, cached because each poll of the links reads them.
     named: Option<Watchers>,
-    /// When to announce the node in this topic alone, after its first links there.
+    /// When to broadcast an announcement in this topic only, after the node's first links there.
     enter_at: Option<Duration>,
 }
 
 /// The contents of the next announcement that depend on its topic.
 #[derive(Debug, Clone, Copy)]
-struct Claims {
+struct TopicFields {
     tag: NetworkTag,
     /// The version of the network's keyring that this node holds.
     keyring: Option<u64>,
@@ -102,16 +108,16 @@ struct Claims {
     watchers: Option<Watchers>,
 }
 
-impl Voice {
-    fn new(claims: Claims, own: SignedAnnouncement) -> Self {
-        Self { claims, last_broadcast: own.clone(), named: own.watchers(), own, enter_at: None }
+impl TopicState {
+    fn new(fields: TopicFields, own: SignedAnnouncement) -> Self {
+        Self { fields, last_broadcast: own.clone(), named: own.watchers(), own, enter_at: None }
     }
 
     fn broadcast(&mut self, is_urgent: bool, out: &mut Outbox) {
         (self.last_broadcast, self.named) = (self.own.clone(), self.own.watchers());
         self.enter_at = None;
         out.stats.announced += 1;
-        out.broadcast(self.claims.tag, GossipMessage::announce(&self.own), is_urgent);
+        out.broadcast(self.fields.tag, GossipMessage::announce(&self.own), is_urgent);
     }
 }
 
@@ -132,11 +138,11 @@ impl Announcer {
             timeout: FailureTimeout::default(),
         };
         let watchers = config.gossip.then(Watchers::default);
-        let claims = Claims { tag: config.network_tag, keyring: None, watchers };
+        let fields = TopicFields { tag: config.network_tag, keyring: None, watchers };
         let mut seq = Seq::new(seq_floor);
-        let own = signer.sign(claims, config.announce_interval, seq.next(now, out), now);
+        let own = signer.sign(fields, config.announce_interval, seq.next(now, out), now);
         Self {
-            voices: vec![Voice::new(claims, own)],
+            per_topic: vec![TopicState::new(fields, own)],
             n_expected: 0,
             signer,
             min_interval: config.announce_interval,
@@ -150,50 +156,54 @@ impl Announcer {
         }
     }
 
-    /// Returns the voice in a topic, or the one in use if the node has left that topic.
-    fn voice(&self, tag: NetworkTag) -> &Voice {
-        self.voices.iter().find(|it| it.claims.tag == tag).unwrap_or(&self.voices[0])
+    /// Returns the state for a topic, or that for the secret in use if the node has left the topic.
+    fn in_topic(&self, tag: NetworkTag) -> &TopicState {
+        self.per_topic.iter().find(|it| it.fields.tag == tag).unwrap_or(&self.per_topic[0])
     }
 
-    fn voice_mut(&mut self, tag: NetworkTag) -> Option<&mut Voice> {
-        self.voices.iter_mut().find(|it| it.claims.tag == tag)
+    fn in_topic_mut(&mut self, tag: NetworkTag) -> Option<&mut TopicState> {
+        self.per_topic.iter_mut().find(|it| it.fields.tag == tag)
     }
 
     /// Returns the current announcement under the secret in use.
     pub(super) fn own(&self) -> &SignedAnnouncement {
-        &self.voices[0].own
+        &self.per_topic[0].own
     }
 
     pub(super) fn own_in(&self, tag: NetworkTag) -> &SignedAnnouncement {
-        &self.voice(tag).own
+        &self.in_topic(tag).own
     }
 
     /// Returns the announcement that the peers in a topic hold.
     pub(super) fn broadcast_in(&self, tag: NetworkTag) -> &SignedAnnouncement {
-        &self.voice(tag).last_broadcast
+        &self.in_topic(tag).last_broadcast
     }
 
     pub(super) fn named(&self, tag: NetworkTag) -> Option<Watchers> {
-        self.voice(tag).named
+        self.in_topic(tag).named
     }
 
     /// Returns whether an announcement in any topic names `peer` as a watcher.
     pub(super) fn has_named(&self, peer: &PublicKey) -> bool {
-        self.voices.iter().any(|it| it.named.is_some_and(|named| named.contains(peer)))
+        self.per_topic.iter().any(|it| it.named.is_some_and(|named| named.contains(peer)))
     }
 
     /// Sets the watchers that the next announcement in a topic names.
     pub(super) fn set_watchers(&mut self, tag: NetworkTag, watchers: Watchers) {
-        if let Some(named) = self.voice_mut(tag).and_then(|it| it.claims.watchers.as_mut()) {
+        if let Some(named) = self.in_topic_mut(tag).and_then(|it| it.fields.watchers.as_mut()) {
             *named = watchers;
         }
     }
 
     pub(super) fn set_all_watchers(&mut self, watchers: Watchers) {
-        self.voices.iter_mut().flat_map(|it| &mut it.claims.watchers).for_each(|it| *it = watchers);
+        self.per_topic
+            .iter_mut()
+            .flat_map(|it| &mut it.fields.watchers)
+            .for_each(|it| *it = watchers);
     }
 
-    /// Signs an announcement for another topic. It claims no saved secret before [`Membership::set_keyring`].
+    /// Signs the first announcement for a new topic. It reports the keyring as unsaved until
+    /// [`Membership::set_keyring`] sets a version.
     pub(super) fn enter_topic(
         &mut self,
         tag: NetworkTag,
@@ -201,28 +211,29 @@ impl Announcer {
         now: Now,
         out: &mut Outbox,
     ) {
-        let claims = Claims { tag, keyring: Some(Keyring::UNSAVED), ..self.voices[0].claims };
-        let own = self.signer.sign(claims, self.interval(table), self.seq.next(now, out), now);
-        self.voices.push(Voice::new(claims, own));
+        let fields =
+            TopicFields { tag, keyring: Some(Keyring::UNSAVED), ..self.per_topic[0].fields };
+        let own = self.signer.sign(fields, self.interval(table), self.seq.next(now, out), now);
+        self.per_topic.push(TopicState::new(fields, own));
     }
 
-    /// Keeps the voices of these topics, in this order.
+    /// Sorts the per-topic states into the order of `topics`, and drops those of other topics.
     pub(super) fn order_by(&mut self, topics: &[Topic]) {
-        let rank = |voice: &Voice| topics.iter().position(|it| it.tag == voice.claims.tag);
-        self.voices.retain(|it| rank(it).is_some());
-        self.voices.sort_by_key(rank);
+        let rank = |state: &TopicState| topics.iter().position(|it| it.tag == state.fields.tag);
+        self.per_topic.retain(|it| rank(it).is_some());
+        self.per_topic.sort_by_key(rank);
     }
 
     /// Schedules an announcement in one topic for `at`, unless one is due earlier.
     pub(super) fn announce_in(&mut self, tag: NetworkTag, at: Duration) {
-        if let Some(voice) = self.voice_mut(tag) {
-            voice.enter_at = Some(voice.enter_at.map_or(at, |due| due.min(at)));
+        if let Some(state) = self.in_topic_mut(tag) {
+            state.enter_at = Some(state.enter_at.map_or(at, |due| due.min(at)));
         }
     }
 
-    /// Returns whether that announcement is pending.
+    /// Returns whether an announcement in this topic only is scheduled.
     pub(super) fn is_entering(&self, tag: NetworkTag) -> bool {
-        self.voice(tag).enter_at.is_some()
+        self.in_topic(tag).enter_at.is_some()
     }
 
     pub(super) fn forwarder(&self) -> Option<PublicKey> {
@@ -236,7 +247,7 @@ impl Announcer {
         }
     }
 
-    /// Ends that wait by `at`.
+    /// Lets a postponed first broadcast go out at `at`, if it was postponed for longer.
     pub(super) fn stop_waiting(&mut self, at: Duration) {
         self.schedule.resume_by(at);
     }
@@ -245,8 +256,9 @@ impl Announcer {
         self.schedule.want(at);
     }
 
-    /// Returns whether a recall of `seq` needs a response. A recent announcement may have crossed it.
-    pub(super) fn is_recalled(&self, tag: NetworkTag, seq: u64, now: Duration) -> bool {
+    /// Returns whether this node must respond to a recall of its announcement `seq`. It need not if
+    /// it has just broadcast a newer announcement, which may have crossed the recall in transit.
+    pub(super) fn needs_recall_response(&self, tag: NetworkTag, seq: u64, now: Duration) -> bool {
         let is_recent = |at| now < at + self.signer.timeout.step();
         seq >= self.broadcast_in(tag).seq || !self.schedule.last_sent().is_some_and(is_recent)
     }
@@ -261,8 +273,8 @@ impl Announcer {
         }
     }
 
-    /// Schedules an announcement after a stall in which peers may have removed this node. Their
-    /// suspicions may never arrive.
+    /// Schedules an announcement after a stall that was long enough for peers to remove this node.
+    /// The node cannot wait to refute their suspicions, since it may never receive them.
     pub(super) fn on_stall(&mut self, length: Duration, now: Now) {
         if length >= self.signer.timeout.silence() + self.signer.timeout.refutation() {
             self.schedule.on_change(now);
@@ -276,8 +288,9 @@ impl Announcer {
         }
     }
 
-    /// Announces this node to its first neighbour. If that was isolated too, the
-    /// [watchers](super::liveness::challenges) cause another announcement once a larger network is in reach.
+    /// Announces this node to its first neighbour. If that neighbour was isolated too, the node
+    /// announces itself again once new [watchers](super::liveness::challenges) connect it to a
+    /// larger network.
     pub(super) fn on_first_neighbour(&mut self, peer: &PublicKey, now: Now) {
         self.set_all_watchers([peer.into()].into_iter().collect());
         self.schedule.want(now.mono);
@@ -290,7 +303,7 @@ impl Announcer {
 
     /// Returns when [`Self::poll`] next has work to do.
     pub(super) fn next_due(&self) -> Duration {
-        self.voices
+        self.per_topic
             .iter()
             .filter_map(|it| it.enter_at)
             .fold(self.schedule.next_due(), Duration::min)
@@ -301,7 +314,7 @@ impl Announcer {
     pub(super) fn poll(&mut self, table: &Table, audience: Audience, now: Now, out: &mut Outbox) {
         if self.schedule.is_due(now) {
             self.forwarder = None;
-            // A node that has received a suspicion is not deaf.
+            // A refutation is never withheld: the suspicion has shown that this node can receive.
             let is_refutation = self.schedule.is_refuting();
             self.has_withheld = audience == Audience::Silent && !is_refutation;
             self.renew(table, now, out);
@@ -309,30 +322,30 @@ impl Announcer {
             let was_sent = audience != Audience::Nobody && !self.has_withheld;
             self.schedule.announced(self.interval(table), seed, was_sent, now);
             if !self.has_withheld {
-                self.voices.iter_mut().for_each(|it| it.broadcast(is_refutation, out));
+                self.per_topic.iter_mut().for_each(|it| it.broadcast(is_refutation, out));
             }
         } else if self.schedule.is_renewal_due(now) {
             self.renew(table, now, out);
         }
-        for at in 0..self.voices.len() {
-            let is_due = self.voices[at].enter_at.take_if(|due| now.mono >= *due).is_some();
+        for at in 0..self.per_topic.len() {
+            let is_due = self.per_topic[at].enter_at.take_if(|due| now.mono >= *due).is_some();
             if is_due && !self.duplicates.yields_to_duplicate(now.mono) {
                 self.sign(at..at + 1, table, now, out);
-                self.voices[at].broadcast(false, out);
+                self.per_topic[at].broadcast(false, out);
             }
         }
     }
 
     /// Signs a new announcement for each topic, without broadcasting it.
     fn renew(&mut self, table: &Table, now: Now, out: &mut Outbox) {
-        self.sign(0..self.voices.len(), table, now, out);
+        self.sign(0..self.per_topic.len(), table, now, out);
         self.schedule.renewed();
     }
 
-    fn sign(&mut self, voices: Range<usize>, table: &Table, now: Now, out: &mut Outbox) {
+    fn sign(&mut self, indices: Range<usize>, table: &Table, now: Now, out: &mut Outbox) {
         let (seq, interval) = (self.seq.next(now, out), self.interval(table));
-        for voice in &mut self.voices[voices] {
-            voice.own = self.signer.sign(voice.claims, interval, seq, now);
+        for state in &mut self.per_topic[indices] {
+            state.own = self.signer.sign(state.fields, interval, seq, now);
         }
         out.changed = true;
     }
@@ -342,9 +355,9 @@ impl Announcer {
     /// Sybil identities could silence the network.
     fn interval(&self, table: &Table) -> Duration {
         let n_peers = table.len().max(self.n_expected).min(table.n_credible()) as u64;
-        let growth = n_peers.saturating_sub(GROWS_FROM) / PEERS_PER_HEARTBEAT;
-        let heartbeats = (MIN_HEARTBEATS + growth).min(MAX_HEARTBEATS);
-        let by_budget = (heartbeats * n_peers).div_ceil(self.max_received_per_sec.get());
+        let growth = n_peers.saturating_sub(FACTOR_GROWS_FROM_PEERS) / PEERS_PER_FACTOR_INCREMENT;
+        let factor = (MIN_INTERVAL_FACTOR + growth).min(MAX_INTERVAL_FACTOR);
+        let by_budget = (factor * n_peers).div_ceil(self.max_received_per_sec.get());
         // The node must not be stale before its failure timeout, even at the end of an interval.
         let by_timeout = match self.signer.timeout > FailureTimeout::default() {
             true => self.signer.timeout.get() / (limits::STALE_INTERVALS - 1),
@@ -414,12 +427,12 @@ impl Announcer {
     /// Stops announcing, and broadcasts a leave in all topics.
     pub(super) fn leave(&mut self, now: Now, out: &mut Outbox) {
         self.is_leaving = true;
-        let tags: Vec<_> = self.voices.iter().map(|it| it.claims.tag).collect();
+        let tags: Vec<_> = self.per_topic.iter().map(|it| it.fields.tag).collect();
         self.send_leave(&tags, now, out);
     }
 
     pub(super) fn send_leave(&mut self, tags: &[NetworkTag], now: Now, out: &mut Outbox) {
-        // Peers would remove the duplicate, which is still running.
+        // The leave would make peers remove the other node with this key, which is still running.
         if self.duplicates.yields_to_duplicate(now.mono) {
             return;
         }
@@ -449,17 +462,23 @@ impl Announcer {
         self.seq.last = self.seq.last.max(theirs.seq);
         out.changed = true;
         let sent_at = self.schedule.last_sent();
-        match self.duplicates.on_announcement(theirs, &self.voices[0].own, age, sent_at, now.mono) {
+        match self.duplicates.on_announcement(
+            theirs,
+            &self.per_topic[0].own,
+            age,
+            sent_at,
+            now.mono,
+        ) {
             Response::Answer => {
                 self.refute(now);
                 self.schedule.confirm_later(now);
             }
             Response::Yield(until) => {
                 self.schedule.hold(until);
-                let (claims, seq) =
-                    (self.voice(theirs.network_tag).claims, theirs.seq.saturating_sub(1));
-                let beacon = self.signer.sign(claims, self.interval(table), seq, now);
-                out.broadcast(claims.tag, GossipMessage::announce(&beacon), false);
+                let (fields, seq) =
+                    (self.in_topic(theirs.network_tag).fields, theirs.seq.saturating_sub(1));
+                let beacon = self.signer.sign(fields, self.interval(table), seq, now);
+                out.broadcast(fields.tag, GossipMessage::announce(&beacon), false);
             }
             Response::Ignore => {}
         }
@@ -473,7 +492,8 @@ impl Announcer {
             && age < theirs.lifetime()
     }
 
-    /// Stops yielding, and refutes the duplicate's leave.
+    /// Handles a leave from another node with this node's key: resumes announcing, and refutes the
+    /// leave.
     pub(super) fn on_duplicate_leave(&mut self, seq: u64, now: Now) {
         self.seq.last = self.seq.last.max(seq);
         self.duplicates.stop_yielding();
@@ -483,8 +503,9 @@ impl Announcer {
 }
 
 impl Membership {
-    /// Delays a newcomer's announcement until it has other neighbours than `by`. A node that has
-    /// restarted may be a suspect, and cannot wait.
+    /// Handles the notice that `by` has forwarded this node's join. Delays the first announcement
+    /// until the node has neighbours other than `by`. A restarted node is not delayed, because
+    /// peers may suspect it.
     pub(crate) fn on_forwarded(&mut self, by: PublicKey, now: Duration) {
         let has_run = self.lost().next().is_some() && !self.is_first_run();
         let is_new = !has_run && self.announcer.schedule.last_sent().is_none();
@@ -522,11 +543,11 @@ impl Membership {
 
     /// Returns the newest keyring version that this node announces.
     pub(crate) fn keyring(&self) -> Option<u64> {
-        self.announcer.voices.iter().filter_map(|it| it.claims.keyring).max()
+        self.announcer.per_topic.iter().filter_map(|it| it.fields.keyring).max()
     }
 
-    /// Sets the keyring version to announce in each topic. It is broadcast at once only if `is_news` or
-    /// if it reports a save, because peers rate-limit each author.
+    /// Sets the keyring version to announce in each topic. Peers rate-limit each author, so a
+    /// change triggers a broadcast only if `is_news` is set or the keyring has just been saved.
     pub(crate) fn set_keyring(
         &mut self,
         version: impl Fn(NetworkTag) -> Option<u64>,
@@ -534,13 +555,14 @@ impl Membership {
         now: Now,
     ) {
         let announcer = &mut self.announcer;
-        for at in 0..announcer.voices.len() {
-            let voice = &mut announcer.voices[at];
-            let new = version(voice.claims.tag);
-            let before = std::mem::replace(&mut voice.claims.keyring, new);
+        for at in 0..announcer.per_topic.len() {
+            let state = &mut announcer.per_topic[at];
+            let new = version(state.fields.tag);
+            let before = std::mem::replace(&mut state.fields.keyring, new);
             if before != new && before == Some(Keyring::UNSAVED) {
-                // Queries must see the save, and so must the peers that are linked already.
-                let (tag, is_sent) = (voice.claims.tag, voice.enter_at.is_none());
+                // Sign at once, so that queries show the keyring as saved. Existing neighbours need
+                // a broadcast too, unless one is scheduled.
+                let (tag, is_sent) = (state.fields.tag, state.enter_at.is_none());
                 announcer.sign(at..at + 1, &self.table, now, &mut self.out);
                 if is_sent && !self.topics[at].neighbours.is_empty() {
                     announcer.announce_in(tag, now.mono);
@@ -579,9 +601,15 @@ struct Signer {
 
 impl Signer {
     /// Signs an announcement. Omits addresses that do not fit or that the protocol cannot encode.
-    fn sign(&self, claims: Claims, interval: Duration, seq: u64, now: Now) -> SignedAnnouncement {
+    fn sign(
+        &self,
+        fields: TopicFields,
+        interval: Duration,
+        seq: u64,
+        now: Now,
+    ) -> SignedAnnouncement {
         let interval = clamp_interval(interval);
-        let (Self { tags, key, .. }, Claims { tag, keyring, watchers }) = (self, claims);
+        let (Self { tags, key, .. }, TopicFields { tag, keyring, watchers }) = (self, fields);
         let timeout = self.timeout.get();
         let sign =
             |it| SignedAnnouncement::sign_with_watchers(it, tags, keyring, timeout, watchers, key);

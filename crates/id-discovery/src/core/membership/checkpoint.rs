@@ -12,8 +12,9 @@ use id_proto::{PeerState, SignedAnnouncement};
 
 use super::{Membership, Now, dials::verifier::ENOUGH_VERIFIED};
 
-/// How long a checkpoint stays in use while nothing changes. Origin: 32 fsyncs a day, and 4 % of
-/// the time for which gone peers are remembered.
+/// How long a checkpoint stays in use while nothing changes. Origin: an idle node then makes 32
+/// fsyncs a day, and the saved times err by at most 4 % of the time for which gone peers are
+/// remembered.
 const VALID_FOR: Duration = Duration::from_secs(3 * 3600);
 
 /// The peers that the next run starts with.
@@ -21,7 +22,8 @@ const VALID_FOR: Duration = Duration::from_secs(3 * 3600);
 pub(crate) struct Checkpoint {
     /// The peers to rejoin through, the most reliable first.
     pub(crate) peers: Vec<SignedAnnouncement>,
-    /// Each peer with its state and a Unix time: when it went, or until when it counts as present.
+    /// Each peer with its state and a Unix time: for an absent peer, when it disappeared; for a
+    /// present one, until when it is assumed to be present.
     pub(crate) known: Vec<(SignedAnnouncement, PeerState, Duration)>,
 }
 
@@ -31,8 +33,9 @@ impl Checkpoint {
         Self::new(members, Duration::ZERO, now)
     }
 
-    /// The run may end at any time within `valid_for`. Its present peers get the latest such time,
-    /// or the next run would take a missing one for long gone, and forget it early.
+    /// Creates a checkpoint for a run that may end at any time within `valid_for`. Present peers
+    /// are dated at the end of that period. Otherwise the next run would date the loss of a missing
+    /// peer too early, and forget the peer too soon.
     fn new(members: &Membership, valid_for: Duration, now: Now) -> Self {
         let known = members.known(now.mono).map(|(peer, state, age)| {
             let is_present = state == PeerState::Here && members.table.contains(&peer.node_id);
@@ -48,7 +51,8 @@ impl Checkpoint {
 pub(crate) struct Checkpoints {
     /// Its fingerprint and its Unix time.
     last: Option<(u64, Duration)>,
-    /// Random, so that no peer can hide a change in a collision.
+    /// The hash keys. They are random, so that a peer cannot craft a change that leaves the
+    /// fingerprint the same.
     keys: RandomState,
 }
 
@@ -78,7 +82,8 @@ impl Checkpoints {
                 .hash(hasher);
             (&peer.name, &peer.agent, peer.blob_count, peer.tags()).hash(hasher);
         }
-        // A large network verifies further peers for days.
+        // The count is capped, because a node in a large network keeps verifying peers for days,
+        // and each would cause a write.
         let n_verified = (members.table.len() - members.table.n_unverified()).min(ENOUGH_VERIFIED);
         (members.tag(), members.neighbours(), n_verified).hash(hasher);
         hasher.finish()

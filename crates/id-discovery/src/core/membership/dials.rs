@@ -1,10 +1,11 @@
 //! The dial queue, and the dials in flight.
 //!
 //! Challenges, sweeps, verification, audits and the healer queue `(reason, peer)` with a due time.
-//! Only the queue decides when a dial starts and which budget pays. An unverified peer's address may
-//! be a third party's, so its introducer's [`Budget::Dial`] pays, and a response refunds that.
-//! Redials of lost peers share one rate, and those of long-lost ephemeral members a lower one. One
-//! dial serves all reasons that arise while it is in flight.
+//! Only the queue decides when a dial starts and which budget is charged. An unverified peer may
+//! have announced a third party's address, so the dial is charged to its introducer's
+//! [`Budget::Dial`], and refunded if the peer responds. Redials of lost peers share one rate limit,
+//! and those of long-lost ephemeral members share a lower one. If another reason to dial a peer
+//! arises while a dial is in flight, that dial's result serves both.
 //!
 //! `verifier` chooses the unverified peers to dial, and `configured` holds the bootstrap peers.
 
@@ -23,14 +24,14 @@ use super::{
 /// A request without a result is abandoned after this time, so that a lost result does not leak its
 /// slot. Origin: far longer than any dial may take (10 s).
 pub(super) const ABANDON_AFTER: Duration = Duration::from_secs(60);
-/// A stale, unverified peer that waits this long is removed without a probe. Origin: the default
-/// staleness.
+/// A stale, unverified peer whose probe has been queued for this long is removed without a probe.
+/// Origin: a peer with the default interval becomes stale after the same time.
 pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The reason for a dial, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DialReason {
-    /// The peer is challenged. Only a response matters, since the challenge has its own deadline.
+    /// The peer is challenged. A failed dial is ignored, since the challenge has its own deadline.
     Challenged,
     /// The peer has not announced itself for four intervals, and is removed unless it responds.
     Stale,
@@ -38,7 +39,8 @@ pub(crate) enum DialReason {
     Unverified,
     /// The peer was lost and may have returned.
     Lost,
-    /// A source names the peer, but it is not heard. The overlay paces this reason and the next.
+    /// A bootstrap source has reported the peer, but gossip does not deliver its announcements. The
+    /// overlay, not the queue, paces these dials and those of an isolated node.
     Named,
     /// This node is isolated and needs any neighbour.
     Isolated,
@@ -60,7 +62,7 @@ pub(crate) struct Dial {
     since: Duration,
     pub(super) reasons: Vec<DialReason>,
     pub(super) payer: Option<PublicKey>,
-    /// Whether it ends early, because the peer will be dialled again.
+    /// Whether the dial has a short timeout, because the peer will be dialled again.
     is_brief: bool,
 }
 
@@ -90,7 +92,8 @@ impl Membership {
     /// Queues a probe of a peer in the table, unless it is queued for this reason.
     pub(super) fn queue_probe(&mut self, entry: &Entry, reason: DialReason, due: Duration) {
         let key = (reason, entry.node_id());
-        // A challenge whose dial waits for a budget would count as failed. It has its own rate.
+        // In a private network, a challenge's dial is not charged: if it had to wait for a budget,
+        // the challenge would fail. Challenges have their own rate limit.
         let is_real = self.is_certain(entry)
             || self.access.vouches_for(&key.1)
             || reason == DialReason::Challenged && self.is_private();
@@ -140,7 +143,8 @@ impl Membership {
                     }
                     self.redial(self.search_addr(addr), reason, redial.is_brief, now);
                 }
-                // That dial may have sent its last packet before the peer returned.
+                // The dial in flight has a short timeout, and may have sent its last packet before
+                // the peer returned. Wait for it to end, and then dial again.
                 _ if self.dial_timeout(&peer).is_some() => {
                     self.dials.queue.insert(key, limit, now + self.step_of(&peer) / 4);
                 }
@@ -166,7 +170,8 @@ impl Membership {
         match reason {
             DialReason::Challenged => entry.filter(|_| self.challenges.awaits(&peer)),
             DialReason::Stale => entry.filter(|it| self.is_stale(it, now)),
-            // Without a dialable address it would take a lookup: too costly for a mere claim.
+            // Without a dialable address, the dial would need an address lookup, which is too
+            // costly for a peer that may be invented.
             DialReason::Unverified => {
                 entry.filter(|it| !self.dialable(&it.announcement).is_empty())
             }
@@ -205,7 +210,8 @@ impl Membership {
         dial
     }
 
-    /// Like [`Self::dial`], for a peer that will be dialled again. A new dial ends early if `is_brief`.
+    /// Like [`Self::dial`], for a peer that will be dialled again. If `is_brief`, a new dial gets a
+    /// short timeout.
     pub(crate) fn redial(
         &mut self,
         mut addr: EndpointAddr,

@@ -19,7 +19,8 @@ use crate::core::{
     scale::{LARGE, MeshPolicy},
 };
 
-/// Maximum number of relays at which a peer is dialled. Origin: twice the configurable number.
+/// Maximum number of relays at which a peer is dialled. Origin: this is twice the number of relays
+/// that can be configured.
 const MAX_RELAYS: usize = 8;
 
 impl Membership {
@@ -54,13 +55,15 @@ impl Membership {
         self.healer.missing().map(|(_, lost)| &lost.entry.announcement)
     }
 
-    /// Returns whether the node has yet to join a large network, whose peers it has from its sponsor.
+    /// Returns whether the node is about to join a large network for the first time, with the peers
+    /// that its sponsor listed when admitting it.
     pub(crate) fn is_sponsored(&self) -> bool {
         self.is_first_run() && self.lost().count() > LARGE
     }
 
-    /// Returns the peers to rejoin through: present and former neighbours first, which behind NAT
-    /// may be the only ones to accept a dial, then verified ones, then the watchers of most peers.
+    /// Returns the peers to rejoin through, the best first. Present and former neighbours come
+    /// first, since behind NAT they may be the only peers that accept a dial. Verified peers
+    /// follow, and then the peers that the most others name as watchers.
     pub(crate) fn rejoin_order(&self) -> Vec<&Arc<Entry>> {
         let lost = self.healer.missing().filter(|(peer, _)| !self.table.contains(peer));
         let mut entries: Vec<_> = self.entries().chain(lost.map(|(_, it)| &it.entry)).collect();
@@ -161,8 +164,8 @@ impl Membership {
                 && !self.presence.is_out_of_reach(peer)
     }
 
-    /// Returns whether the peer is in the table and in this partition, with no sync from it
-    /// pending.
+    /// Returns whether the peer is in the table and in this partition, and no sync from it is
+    /// pending. This node itself counts as listed.
     pub(crate) fn is_listed(&self, peer: &PublicKey, now: Duration) -> bool {
         let is_known = self.table.contains(peer) && self.hears(peer, now);
         *peer == self.me || is_known && !self.syncs.is_pending(peer)
@@ -217,13 +220,13 @@ impl Membership {
         }
     }
 
-    /// Has the healer redial the peers of an earlier run.
+    /// Passes the peers of an earlier run to the healer, which redials them.
     pub(crate) fn remember(&mut self, peers: Vec<SignedAnnouncement>, now: Now) {
         for peer in peers {
             let (id, heard) = (peer.node_id, Moment::before(now.mono, peer.lifetime()));
             if id != self.me && self.access.admits(&id) {
                 let entry = Arc::new(Entry::new(peer, Source::Gossip, id, heard));
-                self.lose(entry, RetryPriority::Answered, now.mono);
+                self.schedule_redials(entry, RetryPriority::Answered, now.mono);
             }
         }
     }

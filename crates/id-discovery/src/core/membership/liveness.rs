@@ -9,9 +9,10 @@
 //! neighbour whose connection is alive. As a last resort, a stale peer is probed (see
 //! [`super::dials`]).
 //!
-//! The stages are the submodules. `links` accuses silent neighbours, and `watch_graph` finds peers
-//! that no live neighbour watches. `challenges` makes those respond, and `suspicions` times the
-//! verdict. `healer` redials lost peers afterwards. `lanes` is their timer table.
+//! The submodules implement the stages. `links` suspects silent neighbours, and `watch_graph` finds
+//! the peers that no live node watches. `challenges` requests a response from these peers, and
+//! `suspicions` decides when a suspect is removed. `healer` redials lost peers afterwards. `lanes`
+//! is a table of timers.
 
 pub(super) mod challenges;
 pub(super) mod healer;
@@ -48,7 +49,8 @@ impl Membership {
     /// Broadcasts a suspicion of the peer.
     pub(super) fn suspect(&mut self, peer: PublicKey, now: Now) {
         let entry = self.table.get(&peer).filter(|entry| entry.release >= Release::Refuting);
-        // A hub has hundreds of neighbours, and each suspicion reaches every node.
+        // Skip a suspicion that adds nothing: a hub has hundreds of neighbours, and each of their
+        // suspicions would reach every node.
         let is_needed = !self.suspicions.is_certain(&peer);
         let Some(entry) = entry.filter(|_| is_needed && self.may_accuse(now)) else { return };
         let subjects = self.subjects(&peer, entry.announcement.seq);
@@ -56,8 +58,8 @@ impl Membership {
         self.note_suspicion(&suspicion, now);
     }
 
-    /// Withdraws this node's suspicion of a neighbour that responds again. On a slow path, that is
-    /// a round trip sooner than its refutation.
+    /// Withdraws this node's suspicion of a neighbour that responds again. On a slow path, the
+    /// retraction spreads a round trip sooner than the neighbour's own refutation would.
     pub(super) fn retract(&mut self, peer: PublicKey, now: Now) {
         if let Some(entry) =
             self.table.get(&peer).filter(|_| self.suspicions.is_by(&self.me, &peer))
@@ -77,9 +79,12 @@ impl Membership {
     ) -> Result<(), Refusal> {
         self.check_origin(tag, retraction.claimed(), now)?;
         let Suspicion { node_id: by, suspect, suspect_seq, seq, .. } = retraction.claimed().0;
-        // A recall: this node has missed the suspicion, and may have been removed.
+        // A retraction with `seq` 0 is a recall. One that names this node's current announcement is
+        // treated as a recall too: the node has missed the suspicion, and may have been removed.
         let is_recall = seq == 0 || suspect_seq == self.announcer.own_in(tag).seq;
-        if suspect == self.me && is_recall && self.announcer.is_recalled(tag, suspect_seq, now.mono)
+        if suspect == self.me
+            && is_recall
+            && self.announcer.needs_recall_response(tag, suspect_seq, now.mono)
         {
             self.check_signature(retraction, Provenance::Gossip(from), now)?;
             self.announcer.refute(now);
@@ -95,7 +100,8 @@ impl Membership {
                 return Ok(());
             }
         }
-        // A neighbour's removal is only a doubt here, which the response to its recall will end.
+        // A neighbour recalls a peer that it has removed. This node only challenges the peer, and
+        // the peer's response to the recall ends that challenge.
         let is_disputed =
             |held: &u64| by == from && *held == suspect_seq && self.is_judged_in(tag, &suspect);
         let disputed = self.alive_seq(&suspect).filter(is_disputed);
@@ -117,7 +123,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Withdraws the suspicions of denied nodes. A revoked node accuses the members that disconnect it.
+    /// Withdraws the suspicions that denied nodes have raised. A revoked node suspects the members
+    /// that disconnect it, although they are alive.
     pub(super) fn void_denied_suspicions(&mut self, now: Now) {
         let denied = self
             .suspicions
@@ -162,11 +169,14 @@ impl Membership {
         if is_outdated && held.heard.age(now.mono) < self.timeout_of(&suspect).step() {
             return Err(Refusal::NotNewer);
         }
-        // All neighbours of a peer may report it at once, and each signature would cost every node.
+        // All neighbours of a peer may report it at once. Skip the redundant reports, or every node
+        // would have to verify each signature.
         if self.is_large() && self.suspicions.is_redundant(claimed) {
             return Ok(());
         }
-        // A hub or a few survivors must be able to report any number of peers.
+        // The first suspicions of a peer are not charged to the accuser if it is the peer's watcher
+        // or the peer is already challenged. A hub, or the few survivors of a mass failure, must be
+        // able to report any number of peers.
         let is_free = (held.names(&by) || self.challenges.since(&suspect).is_some())
             && !(is_outdated
                 || self.suspicions.is_by(&by, &suspect)
@@ -197,7 +207,8 @@ impl Membership {
     fn note_suspicion(&mut self, suspicion: &Suspicion, now: Now) {
         let peer = &suspicion.suspect;
         let (timeout, doubted_at) = (self.timeout_of(peer), self.challenges.since(peer));
-        // Another node's confirmation only moves the deadline, and needs neither a view nor a scan.
+        // A further accuser only moves the deadline, so skip the new view and the scan that a
+        // transition would cause.
         if self.suspicions.is_suspect(peer) && suspicion.node_id != self.me {
             self.suspicions.note(suspicion, doubted_at, timeout, now.mono);
             return;
@@ -221,7 +232,8 @@ impl Membership {
         if let Some(delay) = self.suspicions.refute(&peer, at)
             && self.detector.health().is_healthy(now.mono)
         {
-            // The delay counts from the suspicion, and a faster link may notice the next pause sooner.
+            // Add a step: the delay is measured from the suspicion, and a neighbour with a faster
+            // link may suspect the peer sooner in its next pause.
             let timeout = self.timeout_of(&peer);
             self.suspicions.record_delay(peer, delay + timeout.step(), timeout, now.mono);
         }
@@ -281,10 +293,13 @@ impl Membership {
                 return;
             }
         };
-        // Joining a peer that was merely verified could displace two of its neighbours.
+        // Do not join a former neighbour that is not overdue and was dialled only to verify it. The
+        // join could displace two of its neighbours.
         let is_verified_only = dial.payer.is_some() && self.healer.expects(&peer, now.mono);
         let is_back = !is_verified_only && self.healer.found(&peer);
-        // Only releases that name watchers are sure to respond to a recall that reaches them.
+        // A challenged peer that responds to the dial but not to the recall is outside the overlay.
+        // That follows only for releases that name watchers, since only they are sure to respond to
+        // a recall.
         let is_outside = (dial.reasons.contains(&DialReason::Challenged)
             || self.challenges.awaits(&peer))
             && self.table.get(&peer).is_some_and(|entry| entry.watchers.is_some())
@@ -309,7 +324,7 @@ impl Membership {
     fn note_network(&mut self, peer: PublicKey, error: Option<DialEnd>) {
         let kind = error.and_then(|end| end.result().err());
         let is_elsewhere = kind == Some(FailKind::NotMember);
-        // The request tells a revoked node why it is refused.
+        // Request the peer's keyring. If this node was revoked, it learns that from the response.
         if is_elsewhere || kind == Some(FailKind::Refused) && self.is_isolated() {
             let known = self.healer.entry(&peer).or_else(|| self.entry(&peer));
             let addr = known.map(|known| self.dialable(&known.announcement));

@@ -10,25 +10,27 @@ use id_proto::iroh_base::PublicKey;
 use super::Entry;
 use crate::core::failure_detector::FailureTimeout;
 
-/// Fewer neighbours than this may all be faulty, or the last ones before a partition. Origin: a
-/// guess; HyParView keeps five.
+/// The number of neighbours below which a node has too few: they may all be faulty, or be its last
+/// links before a partition. Origin: a guess; HyParView keeps five.
 pub(crate) const FEW_NEIGHBOURS: usize = 3;
 /// How long after its first neighbour a node accepts up to [`super::MembershipConfig::max_joining`]
-/// peers from one introducer. Origin: a table of 65,536 takes seconds, and the first neighbour may
-/// be just as new, so that another must be asked.
-const JOINING: Duration = Duration::from_secs(60);
-/// Maximum number of complete tables that get this allowance. Origin: [`FEW_NEIGHBOURS`]; a later
-/// neighbour may have connected only because it saw the join.
-const JOINING_TABLES: usize = FEW_NEIGHBOURS;
+/// peers from one introducer. Origin: fetching a table of 65,536 peers takes seconds, and the first
+/// neighbour may have just joined too, so that the node must fetch another table.
+const JOIN_WINDOW: Duration = Duration::from_secs(60);
+/// Maximum number of complete tables for which the higher limit of the join window applies. Origin:
+/// it equals [`FEW_NEIGHBOURS`], because a later neighbour may have connected only because it saw
+/// the join.
+const MAX_JOIN_TABLES: usize = FEW_NEIGHBOURS;
 /// How long after a neighbour announced new addresses its silence is attributed to the move, in
-/// steps. Origin: silence is detected after three.
+/// steps. Origin: a silent link is detected after three steps.
 const MOVE_STEPS: u32 = 5;
 /// The gap between repeated suspicions of a silent neighbour, in steps. Origin: a suspicion may be
 /// lost, or arrive before the suspect is known.
 const REPEAT_STEPS: u32 = 10;
-/// Number of refutations by a silent neighbour that show that only its link is dead. Origin: one
-/// may be a periodic announcement of a node that receives nothing.
-const REFUTATIONS: u32 = 2;
+/// The number of refutations after which a silent neighbour counts as alive, and only its link as
+/// dead. Origin: a single one may be just a periodic announcement from a node that can send but not
+/// receive.
+const DEAD_LINK_REFUTATIONS: u32 = 2;
 
 /// The meaning of a silent connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +47,7 @@ struct Accusations {
     /// The time of the last one, and the neighbour's sequence number then.
     last: Option<(Duration, u64)>,
     n_refuted: u32,
-    /// When the neighbour first answered a dial of this node, which was isolated.
+    /// When the neighbour first responded to a dial that this node made while it was isolated.
     answered_at: Option<Duration>,
 }
 
@@ -58,7 +60,7 @@ pub(super) struct Neighbours {
     moved: BTreeMap<PublicKey, Duration>,
     /// The end of the join window.
     join_until: Duration,
-    /// How many more tables get the allowance of a joining node.
+    /// The number of further tables for which the higher limit of the join window applies.
     n_join_tables: usize,
 }
 
@@ -137,7 +139,11 @@ impl Neighbours {
             accusations.n_refuted += u32::from(is_refuted);
         }
         accusations.last = Some((now, seq));
-        Some(if accusations.n_refuted < REFUTATIONS { Silence::Suspect } else { Silence::DeadLink })
+        Some(if accusations.n_refuted < DEAD_LINK_REFUTATIONS {
+            Silence::Suspect
+        } else {
+            Silence::DeadLink
+        })
     }
 
     /// Records that a peer has answered a dial, if it is a silent neighbour.
@@ -170,14 +176,14 @@ impl Neighbours {
 
     /// Starts the period after the first neighbour in which whole tables are accepted.
     pub(super) fn open_join_window(&mut self, now: Duration) {
-        (self.join_until, self.n_join_tables) = (now + JOINING, JOINING_TABLES);
+        (self.join_until, self.n_join_tables) = (now + JOIN_WINDOW, MAX_JOIN_TABLES);
     }
 
     pub(super) fn in_join_window(&self, now: Duration) -> bool {
         now < self.join_until
     }
 
-    /// Returns whether the next table gets the allowance of a joining node.
+    /// Returns whether the higher limit of the join window applies to the next table.
     pub(super) fn is_joining(&self, now: Duration) -> bool {
         self.n_join_tables > 0 && self.in_join_window(now)
     }

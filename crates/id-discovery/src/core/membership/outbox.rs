@@ -43,7 +43,8 @@ impl Outbox {
         self.outputs.push(Output::Effect(effect));
     }
 
-    /// Queues a broadcast. An urgent one does not wait for a lazy link.
+    /// Queues a broadcast. An urgent one is pushed to all neighbours at once, including Plumtree's
+    /// lazy peers.
     pub(super) fn broadcast(&mut self, tag: NetworkTag, message: Vec<u8>, is_urgent: bool) {
         if is_urgent && !self.outputs.iter().any(|it| matches!(it, Output::GraftAll)) {
             self.outputs.push(Output::GraftAll);

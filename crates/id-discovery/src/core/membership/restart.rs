@@ -1,11 +1,13 @@
 //! Restarts a node of a large private network, whose other members may be restarting too.
 //!
-//! If each joined as usual, they would form islands, merge them, and announce themselves several
-//! times. Unless a neighbour shows that the network is running, a restarted node therefore:
+//! If each node joined as usual, the nodes would form small partitions, merge them, and announce
+//! themselves several times. Unless a neighbour shows that the network is running, a restarted node
+//! therefore:
 //!
 //! - looks for no further neighbours once it has a link,
-//! - announces itself once, in a surge's batches, and syncs after the surge,
-//! - takes gaps in its table as no reason for a challenge or a rebroadcast.
+//! - announces itself once, batched with the other nodes' announcements, and syncs only after that
+//!   surge,
+//! - neither challenges peers nor rebroadcasts entries because of gaps in its table.
 
 use std::time::Duration;
 
@@ -42,8 +44,9 @@ impl Membership {
         self.restart.is_some()
     }
 
-    /// Handles the size of a neighbour's table. If it has most peers of the last run and this node
-    /// has few, then only this node has restarted, and it joins without delay.
+    /// Handles the size of a neighbour's table. If that table has most peers of the last run while
+    /// this node's has few, the network is running and only this node has restarted. It then joins
+    /// without delay.
     pub(super) fn on_neighbour_table(&mut self, n_entries: usize, now: Duration) {
         let is_running =
             |it: &mut Restart| 2 * n_entries > it.n_peers && 8 * self.table.len() <= it.n_peers;
@@ -58,8 +61,9 @@ impl Membership {
         self.restart.as_ref().filter(|_| !self.is_isolated()).map_or(Duration::ZERO, |it| it.until)
     }
 
-    /// Returns from when the node may sync. Gossip brings most of the table.
-    pub(super) fn syncs_from(&self) -> Duration {
+    /// Returns the earliest time of a sync. During a restart that is the end of the surge, since
+    /// gossip delivers most of the table.
+    pub(super) fn sync_allowed_at(&self) -> Duration {
         let is_filling =
             |it: &Restart| !self.presence.has_synced() && self.table.len() < it.n_peers;
         match self.restart.as_ref().is_some_and(is_filling) {
@@ -92,7 +96,8 @@ impl Membership {
         }
     }
 
-    /// Ends the restart once all peers have arrived, or no more do.
+    /// Ends the restart once all peers of the last run are listed again, or new peers have stopped
+    /// arriving.
     pub(super) fn review_restart(&mut self, now: Duration) {
         let is_calm = self.presence.has_synced() && now >= self.syncs.surge.until();
         let is_over =

@@ -1,8 +1,9 @@
 //! Plans syncs: when to fetch a peer's table, and from which peer.
 //!
-//! A node syncs from each new neighbour that may come from another partition, and from a neighbour
-//! whose [digest](self::digests) differs. One timer covers the rest. Its interval triples up to
-//! [`PERIOD`], and the shorter ones apply only to neighbours that send no digests.
+//! A node syncs from each new neighbour that may come from another partition, called a *stranger*,
+//! and from each neighbour whose [digest](self::digests) differs. A timer triggers all other syncs.
+//! Its interval triples after each sync, up to [`PERIOD`]. Intervals below that apply only to
+//! neighbours that send no digests.
 //!
 //! `digests` notices the difference, this module starts the sync, and `audits` samples a table that
 //! exceeds its responder's quota.
@@ -21,23 +22,26 @@ use self::digests::{Digests, TableDigest};
 use super::{Neighbours, SyncEnd, Table};
 use crate::core::{Bucket, Rate, make_room, scale::Surge};
 
-/// The longest interval of the timer. Origin: a sync of equal tables then costs 30 B/s.
+/// The longest interval between timed syncs. Origin: syncing equal tables at this interval costs
+/// 30 B/s.
 const PERIOD: Duration = Duration::from_secs(300);
 
 /// A sync without a result is abandoned after this time. Origin: the server gives up then.
 pub(super) const ABANDON_AFTER: Duration = Duration::from_secs(120);
 
-/// The size of a small table, and the bound on each set of peers here. Origin: that many entries
-/// take 20 kB, about twice a handshake.
-pub(super) const BATCH: usize = 64;
+/// The number of entries up to which a table counts as small. It also bounds each set of peers in
+/// this module. Origin: that many entries take 20 kB, about twice as much as a handshake.
+pub(super) const SMALL_TABLE: usize = 64;
 
-/// A response is abandoned after this many useless entries, or a quarter as many that exceed the
-/// responder's budget. Origin: a megabyte; releases up to ec6c41b send their whole table.
+/// A response is abandoned after this many useless entries, or after a quarter as many that exceed
+/// the responder's budget. Origin: this many entries take about a megabyte. The limit is needed
+/// because releases up to ec6c41b send their whole table.
 const MAX_WASTED: usize = 4096;
 
-/// New peers beyond this rate are a surge, of which gossip delivers only a part. Origin: five times
-/// the joins of 50,000 peers with one-day sessions.
-const ORDINARY: Rate = Rate { burst: 32, gap: Duration::from_millis(333) };
+/// The highest ordinary rate of new peers. Above it, gossip delivers only some of their
+/// announcements, so a sync is needed. Origin: this is five times the join rate of 50,000 peers
+/// that each stay for a day.
+const ORDINARY_JOIN_RATE: Rate = Rate { burst: 32, gap: Duration::from_millis(333) };
 
 /// The current or last sync.
 #[derive(Debug)]
@@ -49,12 +53,13 @@ pub(super) struct Sync {
     end: Option<SyncEnd>,
     /// Whether the source may come from another partition.
     pub(super) is_merge: bool,
-    /// Whether known entries are worth reading.
+    /// Whether to keep reading the response, however many of its entries are already known.
     pub(super) reads_all: bool,
     pub(super) n_added: usize,
     pub(super) n_known: usize,
     pub(super) n_over_budget: usize,
-    /// The local peers that the source has not listed, if it will not recall them itself.
+    /// The peers in this node's table that the source has not listed so far. It is filled only for
+    /// a source of an earlier release, which does not recall the peers that it has removed.
     pub(super) unlisted: BTreeSet<PublicKey>,
 }
 
@@ -86,8 +91,8 @@ pub(super) struct Syncs {
     no_sources: BTreeMap<PublicKey, Duration>,
     last: Option<Sync>,
     n_failures: u32,
-    /// Whether the next stranger is synced from without a gap.
-    is_hurried: bool,
+    /// Whether the next sync from a stranger may start without the minimum gap.
+    skips_next_gap: bool,
 }
 
 impl Syncs {
@@ -114,7 +119,8 @@ impl Syncs {
         self.digests.entry(tag).or_default().set_own(digest, now);
     }
 
-    /// Syncs a topic from a new neighbour `at` this time, unless it sends a digest first.
+    /// Schedules a sync of a topic from a new neighbour for `at`. The neighbour's first digest
+    /// replaces that schedule.
     pub(super) fn expect(&mut self, tag: NetworkTag, peer: PublicKey, at: Duration) {
         self.digests.entry(tag).or_default().expect(peer, at);
     }
@@ -124,7 +130,8 @@ impl Syncs {
         self.digests.values().filter_map(|it| it.is_recovering(peer)).max()
     }
 
-    /// Returns whether the neighbours hold more announcements in a topic than this node.
+    /// Returns whether all neighbours that have sent a digest hold more announcements in a topic
+    /// than this node.
     pub(super) fn is_behind(&self, tag: NetworkTag) -> bool {
         self.digests.get(&tag).is_some_and(Digests::is_behind)
     }
@@ -136,7 +143,7 @@ impl Syncs {
 
     /// Requests a sync from a peer, once it is a neighbour.
     pub(super) fn want_from(&mut self, stranger: PublicKey, now: Duration) {
-        make_room(&mut self.strangers, BATCH, &stranger, |since| *since);
+        make_room(&mut self.strangers, SMALL_TABLE, &stranger, |since| *since);
         self.strangers.insert(stranger, now);
         self.n_failures = 0;
     }
@@ -147,16 +154,21 @@ impl Syncs {
         self.digests.values_mut().for_each(|it| it.reset(now + PERIOD / 150));
     }
 
-    /// Records a new peer from gossip. A lasting flood does not keep resetting the timer.
+    /// Records a new peer from gossip, and resets the timer if peers arrive unusually fast. The
+    /// timer is reset only once its interval is long again, so a lasting flood does not cause
+    /// constant syncs.
     pub(super) fn on_new_peer(&mut self, now: Duration) {
-        if !self.arrivals.take(ORDINARY, now) && self.timer.is_some_and(|it| it.1 > PERIOD / 2) {
+        if !self.arrivals.take(ORDINARY_JOIN_RATE, now)
+            && self.timer.is_some_and(|it| it.1 > PERIOD / 2)
+        {
             self.reset_timer(now);
         }
     }
 
-    /// Skips the gap before the next stranger's table, which completes a join.
-    pub(super) fn hurry(&mut self) {
-        self.is_hurried = true;
+    /// Lets the next sync from a stranger start without the minimum gap, because this node's join
+    /// waits for that table.
+    pub(super) fn skip_next_gap(&mut self) {
+        self.skips_next_gap = true;
     }
 
     /// Records that the peer announces itself, and therefore serves a table.
@@ -164,7 +176,9 @@ impl Syncs {
         self.no_sources.remove(peer);
     }
 
-    /// Ends the short intervals if no neighbour has needed them. A new one has sent no digest yet.
+    /// Handles a new neighbour. If a short interval has long expired because all neighbours send
+    /// digests, moves the timer to its full period. The new neighbour has sent no digest yet, and
+    /// would otherwise be synced from at once.
     pub(super) fn neighbour_up(&mut self, now: Duration) {
         if let (Some((due, interval)), Some(period)) = (self.timer, self.period)
             && interval < PERIOD
@@ -213,8 +227,8 @@ impl Syncs {
         self.was_cut_short() || self.last.as_ref().is_some_and(is_unfinished)
     }
 
-    /// Records the end of a sync, and returns its unlisted peers. After a failure, another
-    /// neighbour is tried.
+    /// Records the end of a sync. If the whole response was read, returns the peers that the source
+    /// did not list. After a failure, another neighbour is tried.
     pub(super) fn ended(
         &mut self,
         peer: PublicKey,
@@ -227,8 +241,9 @@ impl Syncs {
         let is_whole = end == SyncEnd::Complete && sync.is_wanted();
         let (n_added, n_known, unlisted) =
             (sync.n_added, sync.n_known, std::mem::take(&mut sync.unlisted));
-        // More peers than a flood adds in between, so a large table is spreading.
-        let is_productive = n_added >= 2 * BATCH && sync.n_over_budget < n_added;
+        // The sync has added more peers than a flood could add between two syncs, so a large table
+        // is spreading through the network.
+        let is_productive = n_added >= 2 * SMALL_TABLE && sync.n_over_budget < n_added;
         if let Some(digests) = self.digests.get_mut(&topic) {
             digests.on_sync_ended(&peer, n_added > 0, is_productive);
         }
@@ -237,11 +252,12 @@ impl Syncs {
             SyncEnd::Complete => self.n_failures = 0,
             SyncEnd::Failed => self.n_failures += 1,
             SyncEnd::NoSource => {
-                make_room(&mut self.no_sources, BATCH, &peer, |until| *until);
+                make_room(&mut self.no_sources, SMALL_TABLE, &peer, |until| *until);
                 self.no_sources.insert(peer, now + 2 * PERIOD);
             }
         }
-        // Each known entry of 330 bytes delays the next periodic sync, to cost 0.1 kB/s at most.
+        // Each entry that was already known has wasted 330 bytes, and delays the next periodic sync
+        // by 3 s. That limits the waste to 0.1 kB/s.
         if let Some((due, _)) = self.timer.as_mut().filter(|it| it.1 >= PERIOD) {
             *due = (now + Duration::from_secs(3 * n_known.min(MAX_WASTED) as u64)).max(*due);
         }
@@ -267,14 +283,15 @@ impl Syncs {
         let free_at = self.last.as_ref().map(|last| match last.end {
             None => last.started_at + ABANDON_AFTER,
             Some(SyncEnd::NoSource) => last.started_at,
-            Some(_) if self.is_hurried && stranger.is_some() => last.started_at,
+            Some(_) if self.skips_next_gap && stranger.is_some() => last.started_at,
             Some(_) => last.started_at + self.gap * (1 << self.n_failures.min(5)),
         });
         Some((due.max(free_at.unwrap_or_default()), source))
     }
 
-    /// Returns the sync that is wanted or timed. Neighbours take turns, so that a faulty one costs
-    /// only one. If all run another program, the most recently heard peer stands in.
+    /// Returns the time and source of the next requested or timed sync. Neighbours take turns, so a
+    /// faulty one spoils only one sync. If no neighbour serves a table, because all run another
+    /// program, the source is the most recently heard peer.
     fn next_in_turn(
         &self,
         neighbours: &Neighbours,
@@ -292,7 +309,8 @@ impl Syncs {
         let source =
             sources.min_by_key(|peer| (can_wait(peer), Some(*peer) <= last)).or_else(|| {
                 neighbours.heard().next()?;
-                let known = table.iter().filter(|entry| is_source(&entry.node_id())).take(BATCH);
+                let known =
+                    table.iter().filter(|entry| is_source(&entry.node_id())).take(SMALL_TABLE);
                 known.max_by_key(|it| (Some(it.node_id()) != last, it.heard)).map(|it| it.node_id())
             })?;
         Some((if can_wait(&source) { due + self.period? } else { due }, source))
@@ -322,7 +340,7 @@ impl Syncs {
             }
         }
         self.n_failures += u32::from(self.source().is_some());
-        (self.is_wanted, self.is_hurried) = (false, false);
+        (self.is_wanted, self.skips_next_gap) = (false, false);
         self.last = Some(Sync {
             topic,
             source,

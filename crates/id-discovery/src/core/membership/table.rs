@@ -2,10 +2,11 @@
 //!
 //! Operations take logarithmic time unless documented otherwise.
 //!
-//! The submodules decide what enters it. `admission` takes a statement through the cheap checks, the
-//! sender's `budgets`, the signature, and the precedence of its `record`. `tombstones` keep removed
-//! peers out, `refusals` explains, and `duplicate` handles another node with this node's key. `copies`
-//! are a peer's announcements under further secrets.
+//! The submodules decide which statements enter the table. `admission` runs the cheap checks, and
+//! checks the sender's `budgets`, the signature, and the precedence over the peer's `record`.
+//! `tombstones` keeps removed peers out, `refusals` records why statements were refused, and
+//! `duplicate` handles another node with this node's key. `copies` holds a peer's announcements
+//! under other secrets.
 
 pub(super) mod admission;
 pub(super) mod budgets;
@@ -35,8 +36,8 @@ pub(crate) use self::index::ById;
 use self::index::{ByAge, ByTurn};
 use super::{Moment, Refusal};
 
-/// How many peers count toward the network's size without evidence. Origin: this many give an
-/// announcement interval of half an hour.
+/// How many peers count toward the network's size without being verified. Origin: this many peers
+/// give an announcement interval of half an hour.
 pub(super) const TRUSTED_CLAIMS: usize = 128;
 
 /// A new peer's claim to a slot in a full table.
@@ -106,7 +107,8 @@ impl Table {
         self.n_unverified
     }
 
-    /// Returns the largest network size that dials have made credible.
+    /// Returns the largest network size that the results of dials support, including a fixed
+    /// allowance for unverified peers.
     pub(super) fn n_credible(&self) -> usize {
         TRUSTED_CLAIMS + self.n_estimated.max(self.len() - self.n_unverified)
     }

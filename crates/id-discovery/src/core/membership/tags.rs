@@ -1,8 +1,8 @@
-//! Handlers for tags that an announcement signs by digest.
+//! Handlers for large tag sets, of which an announcement contains only the digest.
 //!
-//! `slots` bounds their memory, and `fetches` plans their requests.
-//! Applications see a peer's tags change in one step: a newcomer
-//! is held back until its set arrives, and a known peer keeps its earlier tags until then.
+//! `slots` bounds the memory of the sets, and `fetches` plans the requests for them. Applications
+//! see a peer's tags change atomically: a new peer is hidden until its set arrives, and a known
+//! peer keeps its earlier tags until then.
 
 mod fetches;
 mod slots;
@@ -18,21 +18,23 @@ use self::{
 };
 use super::{Entry, Membership, Now, SyncEnd, View, event::Provenance, liveness::lanes::Lanes};
 
-/// How long a newcomer is held back for its set. Origin: the deliverer's wait, and a few round trips
-/// to other sources.
+/// How long a new peer is hidden from applications while its set is missing. Origin: this covers
+/// the time for which the peer that delivered the announcement may wait for the set, and a few
+/// round trips to other sources.
 pub(super) const HOLD_FOR: Duration = Duration::from_secs(5);
-/// How long a peer's earlier tags stand in for a missing set. Origin: several rounds of requests;
-/// after that, outdated tags mislead more than absent ones.
+/// How long a peer's earlier tags are shown in place of a missing set. Origin: this allows several
+/// rounds of requests; after that, outdated tags mislead more than absent ones.
 pub(super) const EARLIER_TAGS_FOR: Duration = Duration::from_secs(60);
-/// Number of this node's replaced sets that it still serves. Origin: it signs five changes a second
-/// at most, and a request takes up to three seconds.
+/// The number of this node's replaced sets that it still serves. Origin: the node signs at most
+/// five changes a second, and a request takes up to three seconds.
 const MAX_FORMER_SETS: usize = 16;
 
 /// Whether an entry has the tags that its announcement signs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TagState {
     Complete,
-    /// The set is missing, and applications do not see the peer yet. `is_back` if they saw it lost.
+    /// The set is missing, and applications do not see the peer yet. `is_back` is whether they last
+    /// saw the peer as lost.
     Held {
         is_back: bool,
     },
@@ -46,11 +48,12 @@ impl TagState {
     }
 }
 
-/// What waits for a missing set.
+/// The scope of the delay that a missing set causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Wait {
+    /// Only the peer's entry waits for the set.
     Entry,
-    /// This node's join, too.
+    /// The completion of this node's join waits for the set too.
     Join,
 }
 
@@ -59,7 +62,7 @@ enum Wait {
 pub(super) struct TagSets {
     slots: TagSlots,
     fetches: TagFetches,
-    /// Until when each missing set is concealed.
+    /// For each missing set, until when the peer stays hidden or keeps its earlier tags.
     deadlines: Lanes<Wait>,
     /// This node's replaced sets, newest first. Shared with views, and copied on write.
     former: Arc<VecDeque<TagSet>>,
@@ -182,7 +185,8 @@ impl Membership {
         };
         let author_dial = match () {
             () if self.is_private() => AuthorDial::Allowed,
-            // Without a dialable address it would take a lookup: too costly for a mere claim.
+            // Without a dialable address, the dial would need an address lookup, which is too
+            // costly for a peer that may be invented.
             () if !self.is_certain(entry) && self.dialable(&entry.announcement).is_empty() => {
                 AuthorDial::Forbidden
             }
@@ -213,7 +217,8 @@ impl Membership {
         !self.is_isolated() && !self.announcer.is_leaving()
     }
 
-    /// Handles a page of the response to the request `id`. Sets that it did not name are ignored.
+    /// Handles a page of the response to the request `id`. Sets that were not requested are
+    /// ignored.
     pub(crate) fn on_tag_sets(&mut self, id: u64, sets: &[TagSet], now: Now) {
         for set in sets {
             for complete in self.tags.fetches.on_set(id, set) {
@@ -229,7 +234,8 @@ impl Membership {
     }
 
     /// Attaches the set of `complete` to its author's entry. If the author has changed its tags
-    /// again, the set stands in for the next one, so that frequent changes still show.
+    /// again, this set is shown until the newer one arrives, so that applications see updates even
+    /// if the tags change often.
     fn adopt_tags(&mut self, complete: &SignedAnnouncement, now: Now) {
         let author = complete.node_id;
         let Some(entry) = self.table.get(&author) else { return };
@@ -241,7 +247,8 @@ impl Membership {
         self.show_tags(announcement);
     }
 
-    /// Stops concealing the sets that have been missing for too long. Their fetches continue.
+    /// Shows only the inline tags of the peers whose sets have been missing for too long. The
+    /// fetches of these sets continue.
     pub(super) fn expire_tags(&mut self, now: Now) {
         while let Some((.., peer)) = self.tags.deadlines.heads().min().filter(|it| it.0 <= now.mono)
         {

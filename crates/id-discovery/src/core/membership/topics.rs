@@ -1,12 +1,18 @@
 //! The gossip topics of a node, one for each secret.
 //!
-//! A secret determines a topic and the tag in the statements there. Everything else exists once: the
-//! table, the failure detector, and the set of neighbours, which is the union of all topics' links.
+//! A secret determines a topic, and the network tag in the statements that are sent there. All
+//! topics share the table, the failure detector, and the set of neighbours, which is the union of
+//! their links. Topics are ranked: the best is that of the secret in use, followed by those of the
+//! other accepted secrets, and then those of the removed secrets.
 //!
-//! - A node announces itself in each topic. A statement about a peer goes to the topics in which that
-//!   peer may be, and counts only in the best one that it has announced itself in.
-//! - A peer that has announced itself only under removed secrets *lags*. It stays in the table until
-//!   it follows, or the failure detector removes it.
+//! - A node announces itself in each topic. A statement about a peer is sent in all topics in which
+//!   that peer may be. It is ignored in topics that rank below the best one in which the peer has
+//!   announced itself.
+//! - A peer that has announced itself only under removed secrets *lags*. It stays in the table
+//!   until it *follows*, by announcing itself under an accepted secret, or until the failure
+//!   detector removes it.
+//! - A new topic is *filling* while the known peers are announcing themselves there for the first
+//!   time.
 //! - Digests and syncs cover the announcements of one topic, as they do in earlier releases.
 //!
 //! [`crate::core::rotation::Switch`] decides when a topic is entered and left.
@@ -28,10 +34,11 @@ use crate::core::{
     timings::{HANDOVER, SURGE},
 };
 
-/// The counters of some links.
+/// The packet counters of the links to neighbours.
 pub(crate) type Links = Vec<(PublicKey, LinkCounters)>;
 
-/// A topic that the node is in, as its driver and its membership need it.
+/// The configuration of a topic that the node is in, which both the membership and its driver
+/// apply.
 #[derive(Debug, Clone)]
 pub(crate) struct TopicPlan {
     pub(crate) network: Network,
@@ -51,7 +58,8 @@ pub(super) struct Topic {
     pub(super) neighbours: BTreeSet<PublicKey>,
     /// The announcements here of the peers whose entry in the table is from another topic.
     pub(super) copies: BTreeMap<PublicKey, Arc<Entry>>,
-    /// The leaves of peers that lag. Each has either stopped, or moved to a newer topic.
+    /// The leaves received from peers that lag. Each such peer has either stopped, or moved to a
+    /// newer topic.
     pub(super) leaves: BTreeMap<PublicKey, SignedLeave>,
     /// The number of peers that have an announcement here, and the digest of the unsuspected ones.
     pub(super) n_peers: usize,
@@ -118,7 +126,7 @@ impl Membership {
         self.topic(tag).is_some_and(|it| it.neighbours.contains(peer))
     }
 
-    /// Returns the best topic in which `peer` is a neighbour. That link carries the pings.
+    /// Returns the best topic in which `peer` is a neighbour. Pings use the link in that topic.
     pub(crate) fn link_to(&self, peer: &PublicKey) -> Option<NetworkTag> {
         self.topics.iter().find(|it| it.neighbours.contains(peer)).map(|it| it.tag)
     }
@@ -128,8 +136,9 @@ impl Membership {
         self.neighbours.heard().filter(move |peer| self.is_linked_in(tag, peer))
     }
 
-    /// Returns whether a statement about `peer` counts in this topic. The peer may have left a worse
-    /// one than that of its entry, and could not refute there.
+    /// Returns whether a statement about `peer` is accepted in this topic. It is not if the topic
+    /// ranks below that of the peer's entry: the peer may have left it, and could then not refute
+    /// the statement.
     pub(super) fn is_judged_in(&self, tag: NetworkTag, peer: &PublicKey) -> bool {
         self.table.get(peer).is_none_or(|it| self.rank(tag) <= self.rank(it.tag()))
     }
@@ -147,7 +156,8 @@ impl Membership {
         tags
     }
 
-    /// Returns the topics in which to request a link to `peer`. Proofs add the others to it.
+    /// Returns the topics in which to request a link to `peer`. Once they are linked, the two nodes
+    /// exchange proofs of their other secrets, and link in those topics too.
     pub(crate) fn topics_to_link(&self, peer: &PublicKey) -> Vec<NetworkTag> {
         let followed = self.entry(peer).map(Entry::tag).filter(|tag| self.is_accepted(*tag));
         followed.map_or_else(|| self.topics_of(peer), |tag| vec![tag])
@@ -168,8 +178,9 @@ impl Membership {
         self.topics_of(peer).into_iter().map(|tag| (tag, seq_in(tag))).collect()
     }
 
-    /// Returns whether a peer must respond to a probe to stay listed. One that cannot be challenged
-    /// shows that it lives only by announcements, and none arrives from a topic that was left.
+    /// Returns whether a peer must respond to a probe to stay listed. That includes a peer whose
+    /// release cannot be challenged, once this node has left its topic: only announcements show
+    /// that such a peer is alive, and they no longer arrive.
     pub(super) fn is_stale(&self, entry: &Entry, now: Duration) -> bool {
         entry.is_stale(now)
             || entry.release == Release::Announcing && self.topic(entry.tag()).is_none()
@@ -181,6 +192,7 @@ impl Membership {
     }
 
     /// Returns whether the node has a link in the topic in use, and has announced itself there.
+    /// Also returns `true` if the node is isolated or gossip is off.
     pub(crate) fn has_moved(&self) -> bool {
         let has_link = self.heard_in(self.tag()).next().is_some();
         self.is_isolated()
@@ -220,7 +232,7 @@ impl Membership {
             self.drop_last_topic(now);
         }
         if !is_same {
-            self.presence.trusts_claims = plans.iter().all(|it| it.network.is_private());
+            self.presence.is_private = plans.iter().all(|it| it.network.is_private());
         }
         let widest = plans.iter().find(|it| !it.is_confined).unwrap_or(&plans[0]);
         if self.apply_access(widest.access.clone(), former, now) && is_same {
@@ -258,8 +270,8 @@ impl Membership {
         self.announcer.send_leave(&[tag], now, &mut self.out);
     }
 
-    /// Handles a new link of a node with several topics. The node announces itself in a topic once
-    /// that has enough links, which takes one broadcast there and none in the others.
+    /// Handles a new link of a node that is in several topics. Once a new topic has enough links,
+    /// the node announces itself in that topic only.
     pub(super) fn on_topic_link(&mut self, tag: NetworkTag, peer: PublicKey, now: Duration) {
         let mut linked: Vec<_> =
             self.heard_in(tag).filter(|it| *it != peer).chain([peer]).collect();
@@ -294,14 +306,16 @@ impl Membership {
         self.out.changed = true;
     }
 
-    /// Records that a topic has got one of its first links, or a known peer's first announcement.
+    /// Extends the time for which a topic is filling, after one of its first links or a known
+    /// peer's first announcement there.
     pub(super) fn on_topic_progress(&mut self, tag: NetworkTag, now: Duration) {
         if let Some(until) = self.topic_mut(tag).and_then(|it| it.filling_until.as_mut()) {
             *until = now + HANDOVER.fill;
         }
     }
 
-    /// Ends the filling of the topics in which all peers have announced themselves, or no more do.
+    /// Ends the filling of each topic in which all peers have announced themselves, or first
+    /// announcements have stopped arriving.
     pub(super) fn review_topics(&mut self, now: Duration) {
         let is_calm = now >= self.syncs.surge.until();
         for topic in &mut self.topics {
@@ -313,12 +327,14 @@ impl Membership {
         }
     }
 
-    /// Returns the tags whose peers no watcher vouches for, as a predicate.
+    /// Returns a predicate that selects the topics whose peers must be challenged even if they name
+    /// live watchers.
     ///
-    /// The watchers of a peer that lags have to be in its topic. If the neighbours have left that
-    /// topic, they have probably removed the peer, and no digest would reveal that. A challenge
-    /// would add to the load of a slow peer, so it needs such evidence.
-    pub(super) fn abandoned(&self, now: Duration) -> impl Fn(NetworkTag) -> bool + use<> {
+    /// The watchers of a peer that lags must be in that peer's topic. If this node's neighbours
+    /// have left the topic, they have probably removed the peer, and no digest would reveal that.
+    /// Without such evidence the peer is not challenged, because that would add to the load of a
+    /// peer that is already slow.
+    pub(super) fn abandoned_topics(&self, now: Duration) -> impl Fn(NetworkTag) -> bool + use<> {
         let followed: Vec<_> = self.heard_in(self.tag()).collect();
         let is_abandoned = |topic: &Topic| {
             let n_gone = followed.iter().filter(|it| !topic.neighbours.contains(*it)).count();
@@ -330,8 +346,9 @@ impl Membership {
         move |tag| is_current && !kept.contains(&tag)
     }
 
-    /// Takes a topic's response to the poll made `at` this time. Once all topics have responded,
-    /// returns the counters of each neighbour's best link, and the time of the oldest poll.
+    /// Records a topic's response to the poll of its links at time `at`. Once all topics have
+    /// responded, returns the time of the oldest poll and the counters of each neighbour's best
+    /// link.
     pub(crate) fn collect_links(
         &mut self,
         tag: NetworkTag,

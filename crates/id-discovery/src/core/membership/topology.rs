@@ -7,14 +7,15 @@ use id_proto::{NetworkTag, Source, iroh_base::PublicKey};
 
 use super::{
     Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd,
-    liveness::challenges::STAGE_STEPS, sync::BATCH,
+    liveness::challenges::STAGE_STEPS, sync::SMALL_TABLE,
 };
 use crate::core::{AccessList, roster::ReservedNames, timings::SURGE};
 
 impl Membership {
     pub(super) fn on_neighbour_up(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {
         let is_linked_elsewhere = self.link_to(&peer).is_some() && !self.is_linked_in(tag, &peer);
-        // The connection is being closed, or gossip has accepted the peer anyway.
+        // Ignore a denied peer. Its connection is being closed, or gossip has accepted it despite
+        // the access list.
         let Some(topic) = self.topic_mut(tag).filter(|it| it.access.admits(&peer)) else { return };
         topic.neighbours.insert(peer);
         if self.topics.len() > 1 {
@@ -38,14 +39,16 @@ impl Membership {
                 && entry.heard.age(now.mono) < self.detector.timeout().silence()
         });
         if self.challenges.since(&peer).is_some() || self.syncs.is_pending(&peer) {
-            // The link may lead to suspects that have not heard their suspicions.
+            // The new link may lead to suspects that have not received the suspicions of them, so
+            // recall all suspects.
             let suspects = self.suspicions.suspects().filter_map(|it| self.table.get(it));
             self.challenges.recall(suspects, now);
         }
         let is_missing = self.healer.is_missing(&peer) && !self.is_resuming();
         let is_unknown = self.record(&peer).is_none() && !is_missing;
         if (is_new || is_unknown) && self.is_large() && self.neighbours.hears_any() {
-            // It is usually a joiner, whose table is a copy of this one.
+            // An unknown neighbour has usually just joined, and its table is a copy of this node's.
+            // Wait for its digest before syncing.
             self.syncs.expect(tag, peer, now.mono + 2 * SURGE.join);
         } else if is_new || !self.hears(&peer, now.mono) {
             self.syncs.want_from(peer, now.mono);
@@ -66,7 +69,11 @@ impl Membership {
         self.remove_neighbour(&peer);
         // The peer may just have other neighbours now, and then announces itself on schedule.
         if let Some(entry) = self.table.get(&peer).cloned() {
-            self.lose(entry.clone(), RetryPriority::Neighbour, entry.overdue_at(now.mono));
+            self.schedule_redials(
+                entry.clone(),
+                RetryPriority::Neighbour,
+                entry.overdue_at(now.mono),
+            );
         }
     }
 
@@ -96,13 +103,14 @@ impl Membership {
     }
 
     pub(super) fn on_synced(&mut self, tag: NetworkTag, peer: PublicKey, end: SyncEnd, now: Now) {
-        // The source may have removed these. It has probably not met a recently heard one yet.
+        // Challenge the peers that the source did not list, since it may have removed them.
+        // Recently heard peers are exempt: the source has probably not learned of them yet.
         let recent = self.detector.timeout().step() * 5 * STAGE_STEPS;
         let unlisted = self.syncs.ended(peer, end, now.mono);
         let unlisted = unlisted.iter().filter_map(|peer| self.table.get(peer));
         let unlisted = unlisted.filter(|it| it.tag() == tag);
         let doubtful = unlisted.filter(|it| it.heard.age(now.mono) >= recent);
-        self.challenges.recall(doubtful.take(BATCH / 2), now);
+        self.challenges.recall(doubtful.take(SMALL_TABLE / 2), now);
         self.challenges.on_change();
         self.announcer.stop_waiting(now.mono + SURGE.join);
         if end != SyncEnd::Failed {
@@ -110,12 +118,13 @@ impl Membership {
         }
         if end == SyncEnd::Complete {
             self.neighbours.count_table();
-            // Another responder has its own budget.
+            // The source has exhausted its budget for new peers. Sync from another neighbour, which
+            // has its own.
             if self.syncs.was_cut_short() && self.neighbours.is_joining(now.mono) {
                 self.syncs.want();
             }
             // A small table may be that of a node that is still joining.
-            if self.table.len() >= BATCH {
+            if self.table.len() >= SMALL_TABLE {
                 self.syncs.drop_strangers(|it| {
                     self.table.get(it).is_some_and(|it| it.source == Source::Told(peer))
                 });
@@ -142,11 +151,14 @@ impl Membership {
         }
     }
 
-    /// Applies the topics' access lists, of which `access` admits the most. It removes denied peers
-    /// and the entries that only they vouched for, since they may have been denied for inventing peers.
-    /// `former` stay revoked, although `access` may admit them.
+    /// Applies the topics' access lists. `access` is the list that admits the most peers.
     ///
-    /// Returns whether a sync may add peers: those that other nodes know, or that are admitted now.
+    /// Removes denied peers, and the entries that only they vouched for, since they may have been
+    /// denied for inventing peers. The nodes in `former` stay revoked, even if `access` admits
+    /// them.
+    ///
+    /// Returns whether a sync may now add peers: removed ones that other nodes also know, or newly
+    /// admitted ones.
     pub(super) fn apply_access(
         &mut self,
         access: Arc<AccessList>,
@@ -172,12 +184,13 @@ impl Membership {
         }
         self.drop_copies(|this, it| !this.admits_in(it.tag(), &it.node_id()), now);
         for entry in self.table.iter().cloned().collect::<Vec<_>>() {
-            if self.confine(&entry, now) {
+            if self.enforce_topic_access(&entry, now) {
                 self.check_vouchers(&entry, now);
             }
         }
         self.void_denied_suspicions(now);
-        // A new allow list vouches for all peers that stay.
+        // The first allow list needs no sync: it vouches for every peer that it admits, so none of
+        // these was removed.
         old != self.access && (old.allow.is_some() || self.access.allow.is_none())
     }
 

@@ -184,7 +184,8 @@ pub(super) struct DialTimes {
     pub(super) policy: Option<Arc<AddressPolicy>>,
 }
 
-/// The interval that is assumed for an author that is not in the table. Origin: the default.
+/// The announcement interval that is assumed for an author that is not in the table. Origin: this
+/// is the default interval.
 const USUAL_INTERVAL_SECS: u32 = 30;
 
 impl View {

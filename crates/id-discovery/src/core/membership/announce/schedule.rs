@@ -1,6 +1,7 @@
 //! Decides when to announce: at every interval, and soon after an event.
 //!
-//! A broadcast may have to wait for the rate limit that peers apply. Query responses do not.
+//! A broadcast may have to wait for the rate limit that peers apply to each author. Responses to
+//! queries include a change without that wait.
 
 use std::time::Duration;
 
@@ -11,24 +12,27 @@ use crate::core::{
     membership::{Now, table::budgets::AUTHOR_GAP},
 };
 
-/// Minimum gap between refutations, unless the failure timeout needs a shorter one. Origin: about a
-/// fifth of the time that peers wait for one by default.
+/// Minimum gap between refutations, unless the failure timeout needs a shorter one. Origin: this is
+/// about a fifth of the time that a suspect has to refute by default.
 const REFUTATION_GAP: Duration = Duration::from_millis(500);
 /// How long a change is held back to batch it with further ones. Origin: a guess; too short for
 /// people to notice.
 const CHANGE_DEBOUNCE: Duration = Duration::from_millis(200);
-/// The burst that peers accept from one author. Origin: release a7b9fe7 accepts no more.
+/// The burst of announcements that peers accept from one author. Origin: release a7b9fe7 accepts no
+/// more than this.
 const AUTHOR_BURST: u32 = 3;
 /// The part of the burst that stays unused, so that peers accept the first announcement after an
 /// immediate restart.
 const KEPT_FOR_RESTART: u32 = 1;
-/// Margin on the gap. An announcement that travels faster than its predecessor would otherwise
-/// exceed the limit and be dropped. Origin: a guess; gossip paths differ by less.
+/// The margin that is added to the peers' minimum gap between announcements. Without it, an
+/// announcement that travels faster than its predecessor would exceed the limit and be dropped.
+/// Origin: a guess; the delays of gossip paths differ by less.
 const TRAVEL_SLACK: Duration = Duration::from_secs(1);
 /// The time that one announcement is charged against the rate limit.
-const CHARGE: Duration = AUTHOR_GAP.saturating_add(TRAVEL_SLACK);
-/// The rate of tag changes in a private network. Origin: below [`crate::core::membership::table::budgets::MEMBER_RATE`].
-const EXPEDITED: Rate = Rate { burst: 8, gap: Duration::from_millis(500) };
+const ANNOUNCEMENT_COST: Duration = AUTHOR_GAP.saturating_add(TRAVEL_SLACK);
+/// The rate at which tag changes are announced in a private network. Origin: it stays below the
+/// limit that peers apply, [`crate::core::membership::table::budgets::MEMBER_RATE`].
+const EXPEDITED_RATE: Rate = Rate { burst: 8, gap: Duration::from_millis(500) };
 
 #[derive(Debug, Default)]
 pub(in crate::core::membership) struct AnnounceSchedule {
@@ -47,11 +51,11 @@ pub(in crate::core::membership) struct AnnounceSchedule {
     confirmation_at: Option<Duration>,
     /// Until when all announcements are suppressed.
     held_until: Duration,
-    /// Until when they are signed for queries, but not broadcast.
+    /// Until when announcements are signed for queries, but not broadcast.
     deferred_until: Duration,
     /// When an announcement was last sent to at least one neighbour.
     last_sent: Option<Duration>,
-    /// When the rate limit is fully replenished, at one announcement per [`CHARGE`].
+    /// When the rate limit is fully replenished, at one announcement per [`ANNOUNCEMENT_COST`].
     charged_until: Duration,
 }
 
@@ -68,7 +72,7 @@ impl AnnounceSchedule {
 
     /// Sends a change within the higher rate limit of private networks.
     pub(in crate::core::membership) fn expedite(&mut self, now: Now) {
-        let wait = CHANGE_DEBOUNCE.max(self.expedited.next_in(EXPEDITED, now.mono));
+        let wait = CHANGE_DEBOUNCE.max(self.expedited.next_in(EXPEDITED_RATE, now.mono));
         self.expedited_at.get_or_insert(now.mono + wait);
     }
 
@@ -86,9 +90,10 @@ impl AnnounceSchedule {
         self.refutation_at.is_some()
     }
 
-    /// Announces again when the peers' rate limit for this key has recovered from a duplicate.
+    /// Schedules another announcement for the time when the peers' rate limit for this key has
+    /// refilled. Another node with the same key may have exhausted it.
     pub(in crate::core::membership) fn confirm_later(&mut self, now: Now) {
-        self.confirmation_at = Some(now.mono + CHARGE * AUTHOR_BURST);
+        self.confirmation_at = Some(now.mono + ANNOUNCEMENT_COST * AUTHOR_BURST);
     }
 
     /// Returns when an announcement was last sent to at least one neighbour.
@@ -123,13 +128,13 @@ impl AnnounceSchedule {
     }
 
     /// Returns when the public rate limit admits the next announcement.
-    fn within_budget(&self) -> Duration {
+    fn next_allowed_at(&self) -> Duration {
         let at_once = AUTHOR_BURST - KEPT_FOR_RESTART;
-        self.charged_until.saturating_sub(CHARGE * (at_once - 1))
+        self.charged_until.saturating_sub(ANNOUNCEMENT_COST * (at_once - 1))
     }
 
     fn announcement_at(&self) -> Duration {
-        let caused = self.wanted_at.map(|at| at.max(self.within_budget()));
+        let caused = self.wanted_at.map(|at| at.max(self.next_allowed_at()));
         let others = [caused, self.expedited_at, self.refutation_at, self.confirmation_at];
         let first = others.into_iter().flatten().fold(self.regular_at, Duration::min);
         first.max(self.held_until).max(self.deferred_until)
@@ -150,9 +155,9 @@ impl AnnounceSchedule {
         self.renewal_at = None;
     }
 
-    /// Records a broadcast that promised the next one within `interval`. It `was_sent` if the node
-    /// has a neighbour. The jitter comes from `seed`, and keeps nodes that start together out of
-    /// step.
+    /// Records an announcement whose successor is due within `interval`. `was_sent` is whether it
+    /// went to any neighbour. The jitter comes from `seed`, and keeps nodes that start together out
+    /// of step.
     pub(in crate::core::membership) fn announced(
         &mut self,
         interval: Duration,
@@ -171,14 +176,15 @@ impl AnnounceSchedule {
         }
         self.last_sent = Some(now.mono);
         if is_expedited {
-            self.expedited.take(EXPEDITED, now.mono);
+            self.expedited.take(EXPEDITED_RATE, now.mono);
         }
-        if is_expedited && now.mono < self.within_budget() {
-            // Releases up to ec6c41b apply the public limit everywhere, and may have dropped it.
-            self.charged_until = now.mono + CHARGE * (AUTHOR_BURST - KEPT_FOR_RESTART);
+        if is_expedited && now.mono < self.next_allowed_at() {
+            // Releases up to ec6c41b apply the public limit in private networks too, and may have
+            // dropped this announcement. Repeat it once that limit allows.
+            self.charged_until = now.mono + ANNOUNCEMENT_COST * (AUTHOR_BURST - KEPT_FOR_RESTART);
             self.want(now.mono);
         } else {
-            self.charged_until = self.charged_until.max(now.mono) + CHARGE;
+            self.charged_until = self.charged_until.max(now.mono) + ANNOUNCEMENT_COST;
         }
     }
 }

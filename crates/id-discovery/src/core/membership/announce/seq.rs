@@ -1,7 +1,8 @@
 //! Assigns the sequence numbers of this node's statements, and reserves them on disk.
 //!
-//! A run begins at the Unix time in milliseconds and then counts. Numbers that followed the clock
-//! would exhaust every reservation, even in an idle node.
+//! The first number of a run is the Unix time in milliseconds, and each further number is one
+//! higher. If the numbers kept following the clock, even an idle node would soon exhaust each
+//! reservation and have to write a new one.
 
 use std::time::Duration;
 
@@ -9,16 +10,16 @@ use crate::core::membership::{Effect, Now, Outbox};
 
 /// How far beyond the start of a run sequence numbers are reserved on disk. Origin: releases up to
 /// 0.1.4 reserve this far ahead of the clock.
-const RESERVE: Duration = Duration::from_secs(60);
-/// The size of any further reservation. Origin: an idle node uses three a day, and a restart skips
-/// no more than the clock gains in a second.
-const SPARE: u64 = 1000;
+const RESERVE_AHEAD: Duration = Duration::from_secs(60);
+/// The minimum number of sequence numbers in a reservation. Origin: an idle node then needs three
+/// reservations a day, and a restart skips no more numbers than there are milliseconds in a second.
+const MIN_RESERVATION: u64 = 1000;
 
 /// Returns the sequence floor to use if the stored reservation is missing or was restored from a
 /// backup. It is as far ahead of the clock as an earlier reservation can be, so peers accept the
 /// first announcement.
 pub(crate) fn floor_without_record(unix: Duration) -> u64 {
-    millis(unix.saturating_add(RESERVE))
+    millis(unix.saturating_add(RESERVE_AHEAD))
 }
 
 /// A sequence number that keeps increasing across restarts and clock steps.
@@ -36,14 +37,16 @@ impl Seq {
         Self { last: floor, reserved: floor, started_at: None }
     }
 
-    /// Returns the next number: the last one plus one, or the start of this run in Unix milliseconds
-    /// if that is higher. That start moves when a wrong clock is corrected.
+    /// Returns the next number: the last one plus one, or the start of this run in Unix
+    /// milliseconds if that is higher. The start is derived from the current time, so it moves when
+    /// a wrong clock is corrected.
     pub(in crate::core::membership) fn next(&mut self, now: Now, out: &mut Outbox) -> u64 {
         let uptime = now.mono.saturating_sub(*self.started_at.get_or_insert(now.mono));
         let start = now.unix.saturating_sub(uptime);
         self.last = millis(start).max(self.last.saturating_add(1));
         if self.last > self.reserved {
-            self.reserved = floor_without_record(start).max(self.last.saturating_add(SPARE));
+            self.reserved =
+                floor_without_record(start).max(self.last.saturating_add(MIN_RESERVATION));
             out.push(Effect::ReserveSeq(self.reserved));
         }
         self.last

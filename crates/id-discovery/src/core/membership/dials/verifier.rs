@@ -18,25 +18,29 @@ use crate::core::membership::{Entry, Moment, Table};
 pub(in crate::core::membership) const VERIFY_AFTER: Duration = Duration::from_secs(1);
 /// Delay before a failed verification is retried. Origin: a guess; a peer that cannot be dialled
 /// stays listed while it announces itself.
-const VERIFY_AGAIN: Duration = Duration::from_secs(600);
-/// The factor on the gap while no decision depends on verification. Origin: a dial costs 8 kB; one
-/// a minute is a third of an idle node's traffic.
+const VERIFY_RETRY_DELAY: Duration = Duration::from_secs(600);
+/// The factor by which the gap between dials is multiplied while the table is not nearly full, so
+/// that no eviction depends on verification. Origin: a dial costs 8 kB, so one a minute is a third
+/// of an idle node's traffic.
 const IDLE_SLOWDOWN: u32 = 60;
-/// The factor once [`ENOUGH_VERIFIED`] peers have answered. Origin: 13 B/s.
+/// The factor that applies instead once [`ENOUGH_VERIFIED`] peers have responded. Origin:
+/// verification then costs 13 B/s.
 const SETTLED_SLOWDOWN: u32 = 600;
-/// Origin: an isolated node dials this many verified peers at once.
+/// The number of verified peers from which verification slows down. Origin: an isolated node dials
+/// this many verified peers at once.
 pub(in crate::core::membership) const ENOUGH_VERIFIED: usize = 8;
 
 #[derive(Debug)]
 pub(in crate::core::membership) struct Verifier {
     /// The minimum gap between dials; `None` disables verification.
     gap: Option<Duration>,
-    /// The time of the next dial if it is urgent, and if it is not.
+    /// The time of the next dial if the table is nearly full, which makes verification urgent.
     earliest: Duration,
+    /// The time of the next dial otherwise.
     next: Duration,
     /// Until when only urgent dials start.
     held_until: Duration,
-    /// Introducers are served round-robin.
+    /// The introducer of the last dialled peer. Introducers are served round-robin.
     last_introducer: Option<PublicKey>,
     sample: Sample,
 }
@@ -58,7 +62,8 @@ impl Verifier {
         }
     }
 
-    /// Starts the dials that are not urgent within one interval after `from`. `jitter` is in 0..1.
+    /// Postpones the dials that are not urgent until `from`, plus the fraction `jitter` (in 0..1)
+    /// of their gap.
     pub(in crate::core::membership) fn postpone(&mut self, from: Duration, jitter: f64) {
         self.held_until = from + (self.gap.unwrap_or_default() * IDLE_SLOWDOWN).mul_f64(jitter);
     }
@@ -68,7 +73,8 @@ impl Verifier {
         let gap = self.gap?;
         let due = match table.is_nearly_full() {
             true => self.earliest,
-            // All nodes of a growing network need a sample at the same time.
+            // The sample is completed at the idle rate and no faster, because all nodes of a
+            // growing network need one at the same time.
             false if self.sample.is_incomplete(table.len()) => {
                 self.next.min(self.earliest + gap * (IDLE_SLOWDOWN - 1)).max(self.held_until)
             }
@@ -97,7 +103,7 @@ impl Verifier {
         table.set_estimate(self.sample.estimate());
         let entry = next?;
         self.last_introducer = Some(entry.introducer);
-        table.update(&entry.node_id(), |it| it.verify_at = Moment::at(now + VERIFY_AGAIN));
+        table.update(&entry.node_id(), |it| it.verify_at = Moment::at(now + VERIFY_RETRY_DELAY));
         Some(entry)
     }
 

@@ -6,7 +6,7 @@
 //!
 //! | stage | action | next | after |
 //! |---|---|---|---|
-//! | `Turn` | waits for this node's turn and for [`FIRST_RECALLS`], then recalls; dials a suspect | `Dial`; `Accuse` | [`STAGE_STEPS`] |
+//! | `Turn` | waits for this node's turn and for [`INITIAL_RECALL_RATE`], then broadcasts a recall, or dials the peer if it is a suspect | `Dial` after a recall, `Accuse` after a dial | [`STAGE_STEPS`] |
 //! | `Recall` | broadcasts a recall, unless another node just has | `Dial` | the same |
 //! | `Dial` | dials the peer, unless it is a responsive neighbour | `Accuse` | the same |
 //! | `Dial`, if the peer is not in the table | nothing | the end | [`REMOVED_STAGES`] times that |
@@ -26,28 +26,33 @@ use crate::core::{
     },
 };
 
-/// The time for a response to a recall or a dial, in steps. Origin: that for a ping.
+/// The time that a peer has to respond to a recall or a dial, in steps. Origin: a ping may stay
+/// unanswered for the same time.
 pub(in crate::core::membership) const STAGE_STEPS: u32 = 2;
 
-/// For how many stages a recalled peer that is not in the table is not recalled again.
+/// The time, in stages, for which a recalled peer that is not in the table is not recalled again.
 const REMOVED_STAGES: u32 = 4;
-/// The stages from an accusation to the next challenge of a peer that is still listed.
+/// The time, in stages, from suspecting a peer to challenging it again if it is still listed.
 const RETRY_STAGES: u32 = 5;
 /// The stages of a whole challenge.
 const N_STAGES: u32 = 3;
 
-/// The rate of a node's recalls and dials. Origin: a thousand peers take 20 s.
+/// The rate limit that the recalls and dials of all challenges share. Origin: a thousand peers are
+/// then recalled in 20 s.
 const RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(20) };
 
-/// The rate at which a node of a large network recalls unsuspected peers, and how many more each
-/// unanswered recall allows. A gap in one table would otherwise make every peer announce itself.
-/// Origin: as in TCP's slow start; [`RATE`] is reached within two stages.
-const FIRST_RECALLS: Rate = Rate { burst: 8, gap: Duration::from_secs(1) };
-/// The pause between two scans, per entry. Origin: they then take under 1 % of a core.
+/// The initial rate at which a node of a large network recalls unsuspected peers. Each unanswered
+/// recall allows another burst. Without this limit, a gap in one node's table would make every peer
+/// announce itself. Origin: the growth follows TCP's slow start, and reaches [`RATE`] within two
+/// stages.
+const INITIAL_RECALL_RATE: Rate = Rate { burst: 8, gap: Duration::from_secs(1) };
+/// The pause between two scans for unwatched peers, per entry in the table. Origin: scans then take
+/// under 1 % of a core.
 const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
-/// Passes over the challenges are one token of [`RATE`] apart for every this many open ones.
-/// Origin: a guess; a pass over thousands for each token took most of a node's processor time.
-const READS_PER_TOKEN: u32 = 256;
+/// The pause between two passes over the open challenges grows by the gap of [`RATE`] for this many
+/// challenges. Origin: a guess; with thousands of challenges, a pass for every token would take
+/// most of a node's processor time.
+const CHALLENGES_PER_PASS_GAP: u32 = 256;
 
 /// The next action of a challenge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,16 +69,20 @@ struct Challenge {
     stage: Stage,
     due: Duration,
     since: Duration,
-    /// The announcement about which tables disagree. Without one, a live watcher ends the doubt.
+    /// The sequence number of the announcement about which tables disagree. If there is none, the
+    /// challenge ends as soon as the peer has a live watcher.
     disputed: Option<u64>,
-    /// How often the peer has responded without getting a watcher, as behind a denied node.
+    /// How often the peer has responded but stayed unwatched, as when its only watcher is a denied
+    /// node. Each such response doubles the wait before the next challenge.
     n_responses: u32,
-    /// Until when another node's recall stands in for this node's.
+    /// Until when this node sends no recall, because another node has just sent one.
     recalled_until: Duration,
-    /// The announcement that a neighbour has recalled. It is disputed if a watcher appears while
-    /// that recall is pending, since the watcher may have removed the peer.
+    /// The sequence number of the announcement that a neighbour has recalled. It becomes `disputed`
+    /// if the peer gains a watcher while that recall is pending, since the watcher may have removed
+    /// the peer.
     recalled: Option<u64>,
-    /// The node that lists the peer although this one has removed it, and pays for the recall.
+    /// For a peer that this node has removed: the node that still lists it, whose budget is charged
+    /// for the recall.
     payer: Option<PublicKey>,
 }
 
@@ -89,16 +98,18 @@ pub(in crate::core::membership) struct Challenges {
     open: BTreeMap<PublicKey, Challenge>,
     budget: Bucket,
     first_recalls: Bucket,
-    /// The recalls that unanswered ones have allowed.
-    n_earned: u32,
+    /// The number of recalls beyond the initial rate that unanswered recalls have allowed.
+    n_extra_recalls: u32,
     /// No challenge is due before this time.
     next: Option<Duration>,
     /// The earliest time to read all challenges again.
     pass_at: Duration,
-    /// When the changes since the last scan call for another.
+    /// When a scan is wanted, if anything has changed since the last one.
     scan_wanted: Option<Duration>,
+    /// The earliest time of the next scan.
     scan_at: Duration,
-    /// The last mass failure. Earlier releases name no watchers, and must be heard after one.
+    /// The time of the last mass failure. Peers of releases that name no watchers are challenged
+    /// unless they have been heard since then.
     pub(in crate::core::membership) mass_failure: Option<Moment>,
 }
 
@@ -131,7 +142,8 @@ impl Challenges {
         self.open.get(peer).is_some_and(|it| matches!(it.stage, Stage::Dial | Stage::Accuse))
     }
 
-    /// Challenges the announcement `seq`, from `stage` at `due` on, unless that is under way.
+    /// Opens a challenge about the peer's announcement `seq`, which starts with `stage` at `due`.
+    /// Does nothing if an announcement of the peer is already disputed.
     pub(in crate::core::membership) fn dispute(
         &mut self,
         peer: PublicKey,
@@ -147,8 +159,8 @@ impl Challenges {
         }
     }
 
-    /// Disputes the removal of a peer that `by` still lists. Half of the slots stay free for listed
-    /// peers.
+    /// Challenges a peer that this node has removed, but `by` still lists. Such challenges leave
+    /// half of the slots free for peers in the table.
     pub(in crate::core::membership) fn dispute_removal(
         &mut self,
         peer: PublicKey,
@@ -178,7 +190,7 @@ impl Challenges {
         }
     }
 
-    /// Records another node's recall, whose response may take `until` this time.
+    /// Records that another node has recalled the peer, which has `until` this time to respond.
     pub(in crate::core::membership) fn on_recall(
         &mut self,
         peer: PublicKey,
@@ -191,8 +203,8 @@ impl Challenges {
     }
 
     fn take_recall(&mut self, now: Duration) -> bool {
-        self.first_recalls.take(FIRST_RECALLS, now)
-            || self.n_earned.checked_sub(1).map(|n| self.n_earned = n).is_some()
+        self.first_recalls.take(INITIAL_RECALL_RATE, now)
+            || self.n_extra_recalls.checked_sub(1).map(|n| self.n_extra_recalls = n).is_some()
     }
 
     /// Records a sign of life. The next scan decides whether the peer stays in doubt.
@@ -224,9 +236,13 @@ impl Challenges {
 }
 
 impl Membership {
-    /// Joins the challenge that a neighbour has just begun. The doubt counts from now, or that
-    /// neighbour's suspicion would look like one of a witness. After a mass failure, however, this
-    /// node has probably missed the witnesses. A small network takes any two crashes for such a failure.
+    /// Follows a challenge that a neighbour has just begun with a recall.
+    ///
+    /// The doubt is dated from now. With a later date, that neighbour's suspicion would come early
+    /// enough to look like the report of a witness, a node that saw the peer's link fail. After a
+    /// recent mass failure the later date is kept, because this node has probably missed the
+    /// witnesses' reports. That exception is limited to large networks, since any two crashes are a
+    /// mass failure in a small one.
     pub(in crate::core::membership) fn follow_challenge(
         &mut self,
         peer: PublicKey,
@@ -256,7 +272,8 @@ impl Membership {
             return;
         }
         let due = self.challenges.open.iter().filter(|(_, it)| now.mono >= it.due);
-        // Listed peers go first, since a neighbour can dispute any number of others.
+        // Peers in the table go first, since a neighbour can cause any number of challenges of
+        // other peers.
         let mut due: Vec<_> =
             due.map(|(peer, it)| (!self.table.contains(peer), it.due, *peer)).collect();
         due.sort();
@@ -268,7 +285,8 @@ impl Membership {
         let Challenges { open, budget, next, pass_at, scan_at, .. } = &mut self.challenges;
         let token_at = now.mono + budget.next_in(RATE, now.mono);
         *next = open.values().map(|it| it.due.max(token_at)).min();
-        *pass_at = now.mono + RATE.gap * RATE.burst.min(open.len() as u32 / READS_PER_TOKEN);
+        *pass_at =
+            now.mono + RATE.gap * RATE.burst.min(open.len() as u32 / CHALLENGES_PER_PASS_GAP);
         if *scan_at <= now.mono {
             *scan_at = now.mono + RATE.gap;
         }
@@ -290,9 +308,10 @@ impl Membership {
         for tag in self.topics.iter().map(|it| it.tag).collect::<Vec<_>>() {
             self.name_watchers(tag, &graph, now);
         }
-        let is_abandoned = self.abandoned(now.mono);
+        let is_abandoned = self.abandoned_topics(now.mono);
 
-        // A partial table has gaps in the graph, and the recalls of an observer reach no peer.
+        // With a partial table, live peers would look unwatched. An observer does not challenge
+        // them either, since its recalls reach no peer.
         let can_judge = self.config.verify_gap.is_some()
             && self.presence.has_synced()
             && !self.syncs.is_partial()
@@ -318,27 +337,32 @@ impl Membership {
             let is_watched = graph.is_connected(prefix(entry))
                 && (!is_abandoned(entry.tag()) || self.neighbours.is_heard(&peer));
             if self.suspicions.is_suspect(&peer) || !is_watched && can_judge {
-                turns.insert(peer, self.turn(entry, &ring));
+                turns.insert(peer, self.steps_until_turn(entry, &ring));
             } else if entry.names(&self.me) && !self.neighbours.contains(&peer) && can_judge {
-                // Other nodes rely on this one. A live peer corrects the name within this time.
+                // The peer names this node as its watcher but is not a neighbour, and other nodes
+                // rely on that name. A live peer announces other watchers within this time.
                 turns.insert(peer, 5 * STAGE_STEPS);
             }
         }
         self.schedule_turns(turns, now.mono);
     }
 
-    /// Returns the steps until this node challenges a peer. Its accusers and the three nodes that
-    /// follow it on the `ring` of ids go first. Each further round has four times as many.
-    fn turn(&self, entry: &Entry, ring: &[PublicKey]) -> u32 {
+    /// Returns the number of steps until this node challenges a peer. The first round consists of
+    /// the peer's accusers and the three nodes that follow it on the `ring` of ids. Each further
+    /// round has four times as many nodes.
+    fn steps_until_turn(&self, entry: &Entry, ring: &[PublicKey]) -> u32 {
         let peer = entry.node_id();
         let [from, to] = [peer, self.me].map(|id| ring.partition_point(|it| *it < id));
         let rank = if peer < self.me { to - from } else { to + ring.len() - from };
-        // Behind NAT, few nodes can dial the peer, and these probably can.
+        // Behind NAT, few nodes can dial the peer. A node that has verified it, or has it
+        // configured, probably can.
         let can_dial = self.configured.contains(&peer) || entry.verified.is_some();
         let is_first = self.presence.is_out_of_reach(&peer)
             || self.suspicions.is_by(&self.me, &peer)
             || can_dial && !self.suspicions.is_suspect(&peer);
-        // The first round usually confirms a suspicion. Without one, it may take all to find a link.
+        // The first round usually confirms a witnessed suspicion, so later rounds wait longer.
+        // Otherwise the peer may only lack a link, and all rounds may be needed to find a node that
+        // can dial it.
         let n_stages = if self.suspicions.witnessed_at(&peer).is_some() { 2 } else { 1 };
         1 + if is_first { 0 } else { (rank + 1).ilog(4) * n_stages * STAGE_STEPS }
     }
@@ -351,7 +375,7 @@ impl Membership {
             }
             is_in_doubt || it.disputed.is_some()
         });
-        self.challenges.n_earned = self.challenges.n_earned.min(turns.len() as u32);
+        self.challenges.n_extra_recalls = self.challenges.n_extra_recalls.min(turns.len() as u32);
         for (peer, n_steps) in turns.into_iter().take(MAX_DEPARTED) {
             let (step, suspected_at) = (self.step_of(&peer), self.suspicions.witnessed_at(&peer));
             let new = Challenge::new(Stage::Turn, now, now, None);
@@ -363,8 +387,9 @@ impl Membership {
         }
     }
 
-    /// Chooses the watchers for the next announcement in a topic. That is due at once if it connects this node
-    /// to a larger component, and soon if a listed watcher is no longer a neighbour.
+    /// Chooses the watchers for the next announcement in a topic. Announces at once if they at
+    /// least double this node's component of the watch graph, and soon if a named watcher is alive
+    /// but no longer a responsive neighbour.
     fn name_watchers(&mut self, tag: NetworkTag, graph: &WatchGraph, now: Now) {
         let named = self.announcer.named(tag).unwrap_or_default();
         let mut heard: Vec<_> = self.heard_in(tag).collect();
@@ -415,7 +440,8 @@ impl Membership {
         let seeks_link = self.suspicions.witnessed_at(&peer).is_none()
             && now.mono < since + self.step_of(&peer) * N_STAGES * STAGE_STEPS;
         let (next, n_stages) = match (stage, entry, seq) {
-            // A suspicion has asked the peer already.
+            // A suspect needs no recall in its first stage, since the suspicion already makes it
+            // announce itself.
             (Stage::Turn | Stage::Recall, _, Some(seq))
                 if stage == Stage::Recall || !is_suspect =>
             {
@@ -453,8 +479,8 @@ impl Membership {
             (_, Some(entry), _) => {
                 if !is_heard {
                     self.challenges.budget.take(RATE, now.mono);
-                    self.challenges.n_earned =
-                        self.challenges.n_earned.saturating_add(FIRST_RECALLS.burst);
+                    self.challenges.n_extra_recalls =
+                        self.challenges.n_extra_recalls.saturating_add(INITIAL_RECALL_RATE.burst);
                     self.queue_probe(&entry, DialReason::Challenged, now.mono);
                 }
                 (Stage::Accuse, 1)

@@ -1,9 +1,10 @@
 //! Redials peers that have vanished, to heal network partitions.
 //!
-//! After a split each partition has its own neighbours, and gossip never looks for the other one
-//! again. These are direct dials: gossip's dial of an absent peer takes half a minute and blocks
-//! later ones. A node's interval for a peer grows with the network, so the peer receives a constant
-//! rate. Former neighbours dial more often, since they may be the only ones that can.
+//! After a split, each partition has its own neighbours, and gossip never looks for the other
+//! partition again. The healer dials peers directly, because gossip's dial of an absent peer takes
+//! half a minute and blocks later dials. Each node's interval for a lost peer grows with the
+//! network, so that the peer receives dials at a constant total rate. Former neighbours dial it
+//! more often, since they may be the only nodes that can reach it.
 //!
 //! Ephemeral members are expected to vanish. Those that stay lost share a lower rate, so they neither
 //! keep an idle node busy nor delay the dials of other peers.
@@ -20,22 +21,23 @@ use crate::core::{
     timings::RECONNECT,
 };
 
-/// The gap between dials of long-lost ephemeral members is one redial gap for each, up to this many.
-/// Origin: one dial a minute. If that many are alive in another partition, they together dial once in
-/// each redial gap too.
+/// The gap between dials of long-lost ephemeral members is the redial gap times their number, with
+/// that number capped at this value. Origin: the node then dials once a minute. If at least this
+/// many such members are alive in another partition, together they still dial once per redial gap.
 const MAX_SLOW_GAPS: usize = 6;
-/// Later, all nodes together dial a peer once per time since its loss divided by this. Origin: after
-/// a one-day split, partitions of a few nodes should still merge within a minute.
+/// Once a loss is no longer recent, all nodes together dial the peer at an interval of the age of
+/// the loss divided by this. Origin: after a one-day split, partitions of a few nodes should still
+/// merge within a minute.
 const INTERVAL_DIVISOR: u32 = 4320;
-/// Maximum number of lost peers. Origin: more than a node of a large network dials within
-/// `RECONNECT.lost_for`.
+/// Maximum number of lost peers that are redialled. Origin: a node of a large network dials fewer
+/// than this within `RECONNECT.lost_for`.
 pub(in crate::core::membership) const MAX_LOST: usize = 256;
 
 /// The evidence that a lost peer was real and can be dialled. Keys and addresses are free, so Sybil
 /// identities must not displace former neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::core::membership) enum RetryPriority {
-    /// It held the secret.
+    /// The peer held the network's secret.
     Member,
     /// It answered a dial.
     Answered,
@@ -48,10 +50,11 @@ pub(in crate::core::membership) enum RetryPriority {
 pub(in crate::core::membership) struct LostPeer {
     pub(in crate::core::membership) entry: Arc<Entry>,
     priority: RetryPriority,
-    /// Until this time the peer may just have changed its neighbours.
+    /// When the peer begins to count as lost. For a former neighbour this is when its announcement
+    /// is overdue, since until then it may just have changed its neighbours.
     pub(in crate::core::membership) since: Duration,
     has_left: bool,
-    /// The dials since the loss ceased to be recent.
+    /// The number of dials since the loss stopped being recent.
     n_dials: u32,
     pub(in crate::core::membership) dial_at: Duration,
     /// The result of the last dial since the loss.
@@ -146,8 +149,9 @@ impl PartitionHealer {
 }
 
 impl Membership {
-    /// Redials the peer from `since` on. Without gossip there is no overlay to heal.
-    pub(in crate::core::membership) fn lose(
+    /// Records a peer as lost from `since` on, and schedules its first redial. Does nothing without
+    /// gossip, since there is then no overlay to heal.
+    pub(in crate::core::membership) fn schedule_redials(
         &mut self,
         entry: Arc<Entry>,
         priority: RetryPriority,
@@ -178,8 +182,9 @@ impl Membership {
         self.healer.0.insert(peer, new);
     }
 
-    /// Postpones the redial of a lost peer that the overlay keeps dialling. Returns the addresses
-    /// which that dial must cover.
+    /// Postpones the healer's redial of a lost peer, because the overlay is dialling that peer
+    /// repeatedly. Returns the addresses that the healer would have tried, which the overlay's dial
+    /// must include.
     pub(in crate::core::membership) fn take_over_redial(
         &mut self,
         peer: PublicKey,
@@ -204,7 +209,8 @@ impl Membership {
             && !self.names.is_permanent(peer)
     }
 
-    /// Schedules the peer's next dial. Returns this one if it is needed.
+    /// Schedules the peer's next redial. Returns the parameters of the redial that is due now, or
+    /// `None` if that one is not needed.
     pub(in crate::core::membership) fn on_redial_due(
         &mut self,
         peer: PublicKey,
@@ -213,7 +219,8 @@ impl Membership {
         let is_needed = match self.healer.is_missing(&peer) {
             // An isolated node dials the peers in its table anyway.
             true => !(self.is_isolated() && self.table.contains(&peer)),
-            // A peer that has left finds its own way back, unless that led through another absent one.
+            // A peer that has left rejoins by itself after a restart, unless it knows only peers
+            // that are absent too. It is therefore dialled only if other peers are absent.
             false => {
                 self.healer.missing().any(|(_, it)| it.since <= now)
                     || self.healer.0.len() > 1 && self.n_heard() < FEW_NEIGHBOURS

@@ -10,8 +10,8 @@ use crate::core::{
     membership::{Membership, Now, Output, TableStatus, neighbours::Silence},
 };
 
-/// How long after a pause or isolation a node may list long-dead peers, in steps. Origin: its hold,
-/// and the longest wait for suspects.
+/// How long a node may still list long-dead peers after a pause or an isolation, in steps. Origin:
+/// this covers the hold in which the node removes no peer, plus the longest suspicion timeout.
 pub(in crate::core::membership) const RECOVERY_STEPS: u32 = 40;
 
 impl Membership {
@@ -21,13 +21,14 @@ impl Membership {
         self.table.get(peer).map_or(own, |entry| own.max(entry.timeout()))
     }
 
-    /// Returns the unit of timers for `peer`, extended for packet loss.
+    /// Returns the length of a step, the unit of all timers for `peer`. Packet loss and processor
+    /// load extend it.
     pub(in crate::core::membership) fn step_of(&self, peer: &PublicKey) -> Duration {
         self.timeout_of(peer).step().mul_f64(self.detector.health().slowdown())
     }
 
-    /// Returns the interval at which [`Self::on_links`] is due, unless no peer can be lost. A lone
-    /// node does not wake up for it.
+    /// Returns the interval at which to call [`Self::on_links`], or `None` if the node has no peer
+    /// to lose. A lone node then does not wake up for polls.
     pub(crate) fn poll_interval(&self) -> Option<Duration> {
         let has_peers = !self.neighbours().is_empty() || self.presence.has_reachable(&self.table);
         (self.is_in_topic() && has_peers).then(|| self.detector.timeout().poll_interval())
@@ -36,8 +37,9 @@ impl Membership {
     /// Records that this node has not run for `length`.
     pub(crate) fn on_stall(&mut self, length: Duration, now: Now) {
         self.detector.on_stall(length, now.mono);
-        // Nodes that share a processor would stall each other with these announcements. A lagging
-        // node relies on digests to reveal its removal.
+        // An overloaded node does not announce itself after a stall, because nodes that share a
+        // processor would stall each other again with these announcements. If peers have removed
+        // it, the digests reveal that.
         if !self.detector.health().is_lagging() {
             self.announcer.on_stall(length, now);
         }
@@ -75,7 +77,8 @@ impl Membership {
         for topic in &self.topics {
             let Some(digests) = self.syncs.digests.get_mut(&topic.tag) else { continue };
             digests.is_recovering = is_recovering;
-            // Only the peers that lag sync in the topic of a removed secret.
+            // In the topic of a removed secret, digests go only to peers that have not moved to a
+            // newer secret, since no other peer syncs there.
             let reads = |peer: &PublicKey| {
                 !topic.is_removed || self.table.get(peer).is_none_or(|it| it.tag() == topic.tag)
             };
@@ -99,12 +102,14 @@ impl Membership {
     ) {
         if self.is_linked_in(tag, &peer) && self.config.verify_gap.is_some() {
             self.syncs.digests.entry(tag).or_default().on_digest(peer, digest, now);
-            // The peers that lag are challenged only by a node that has caught up.
+            // Only a node whose own table has caught up challenges peers that are still on an old
+            // secret. The digest may show that it has, so scan again.
             if self.topics[0].n_peers < self.table.len() && !self.is_filling() {
                 self.challenges.on_change();
             }
             self.on_neighbour_table(digest.n_entries(), now);
-            // A survivor of a mass failure may have needed many dials to find this neighbour.
+            // A neighbour that had no outage shows that this node's isolation may have been a mass
+            // failure of its peers, after which it needed many dials to find a live one.
             if self.is_large() && self.syncs.is_recovering(&peer) == Some(false) {
                 self.detector.on_unaffected_neighbour(now);
             }
@@ -128,8 +133,8 @@ impl Membership {
                 self.out.outputs.push(Output::Disconnect(*peer));
             }
         }
-        // A neighbour that answers only on a new connection has restarted. An isolated node gets no
-        // refutation to tell it so.
+        // A neighbour that responds to a new dial while its link stays silent has restarted, so the
+        // link is closed. An isolated node receives no refutation from which it could learn that.
         for peer in self.neighbours.silent() {
             if self
                 .neighbours
@@ -149,7 +154,8 @@ impl Membership {
     }
 
     /// Handles a connection that ended without a `Disconnect`: the neighbour has exited or lost its
-    /// path. After a local fault, it may instead have given up on this node.
+    /// path. After a fault of this node, the neighbour may instead have closed the connection
+    /// because this node was silent.
     pub(crate) fn on_link_lost(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {
         let has_other_link =
             self.topics.iter().any(|it| it.tag != tag && it.neighbours.contains(&peer));
@@ -179,9 +185,10 @@ impl Membership {
         }
     }
 
-    /// Returns whether this node, while isolated, should try its whole table: few peers may be within
-    /// its reach. In a public network, strangers could name any address. A relay that comes back
-    /// would have to carry the dials of all its clients at once.
+    /// Returns whether this node, while isolated, should dial every peer in its table, because it
+    /// may be able to reach only a few. It does not in a public network, where strangers can
+    /// announce any address. Nor does it with a relay, which after an outage would have to carry
+    /// the dials of all its clients at once.
     pub(crate) fn should_search_table(&self, now: Duration) -> bool {
         self.is_large()
             && self.is_private()
@@ -191,7 +198,8 @@ impl Membership {
 
     /// Returns whether this node is fit to suspect a peer.
     pub(in crate::core::membership) fn may_accuse(&self, now: Now) -> bool {
-        // A node that yields to a duplicate would sign in the other's name.
+        // While another node with the same key is active, peers would attribute this node's
+        // suspicions to that one.
         self.neighbours.hears_any()
             && self.detector.health().is_healthy(now.mono)
             && !self.announcer.duplicates.yields_to_duplicate(now.mono)
@@ -208,7 +216,8 @@ impl Membership {
         self.detector.on_connected(self.presence.has_out_of_reach(), now.mono);
         self.announcer.on_connected(now);
         if self.presence.end_isolation(now.mono) {
-            // The responses may have been missed. A dead peer comes into doubt again.
+            // This node may have missed refutations while it was isolated, so it drops all
+            // suspicions and challenges. A peer that is really dead is challenged again.
             let suspects: Vec<_> = self.suspicions.suspects().copied().collect();
             suspects.iter().for_each(|peer| self.acquit(peer, now));
             self.challenges.clear();

@@ -13,16 +13,17 @@ use crate::core::{
 
 /// How many independent accusers make a failure certain. Origin: three of five neighbours do not
 /// lose their connections to a live peer by chance.
-const CERTAIN: usize = 3;
-/// The extra time to refute for each tenfold growth beyond 100 nodes, in steps. Origin: a few more
-/// hops.
+const ENOUGH_ACCUSERS: usize = 3;
+/// The extra time to refute for each tenfold growth beyond 100 nodes, in steps. Origin: a broadcast
+/// then takes a few more hops.
 const STEPS_PER_DECADE: f64 = 0.5;
-/// The extra time to refute two accusers, in steps. Origin: a third may need that long to notice.
+/// The extra time to refute if there are only two accusers, in steps. Origin: a third neighbour may
+/// need that long to notice the failure.
 const TWO_ACCUSERS_STEPS: f64 = 1.75;
 /// Maximum number of concurrent suspects; further failures are found by staleness. Origin: half of
 /// a network of thousands may be cut off at once.
 const MAX_SUSPECTS: usize = 4096;
-/// Maximum number of peers whose refutation delay is remembered. Origin: a guess; 80 kB.
+/// Maximum number of peers whose refutation delay is remembered. Origin: a guess; they take 80 kB.
 const MAX_HISTORIES: usize = 1024;
 
 #[derive(Debug)]
@@ -37,8 +38,9 @@ struct Suspect {
     confirmed_at: Duration,
     /// The earliest removal.
     not_before: Duration,
-    /// The longest wait that concurrent suspects have called for. It outlasts their refutations,
-    /// which are the first signs that an outage has ended.
+    /// The longest extra wait that was granted because other peers were suspected at the same time.
+    /// It does not shrink when those peers refute, since their refutations are the first signs that
+    /// an outage has ended.
     shared_wait: Duration,
     /// The accusers, each with the sequence number of its last suspicion.
     by: BTreeMap<PublicKey, u64>,
@@ -52,7 +54,8 @@ struct Suspect {
 #[derive(Debug, Default)]
 struct History {
     delay: PeakDelay,
-    /// The start of the suspicion for which it was removed, and until when a return refutes it.
+    /// If the peer was removed: the start of that suspicion, and until when a new announcement
+    /// still counts as a late refutation of it.
     removed: Option<(Duration, Duration)>,
 }
 
@@ -111,7 +114,7 @@ impl Suspicions {
 
     /// Returns whether further suspicions of the peer would change nothing.
     pub(in crate::core::membership) fn is_certain(&self, peer: &PublicKey) -> bool {
-        self.suspects.get(peer).is_some_and(|suspect| suspect.by.len() >= CERTAIN)
+        self.suspects.get(peer).is_some_and(|suspect| suspect.by.len() >= ENOUGH_ACCUSERS)
     }
 
     /// Returns whether [`Self::note`] would ignore this suspicion.
@@ -121,7 +124,8 @@ impl Suspicions {
             && !self.is_by(&it.node_id, &it.suspect)
     }
 
-    /// Returns whether the peer will be removed unless it refutes.
+    /// Returns whether a second accuser or a failed dial has confirmed the suspicion, so that the
+    /// peer is removed unless it refutes.
     pub(in crate::core::membership) fn is_confirmed(&self, peer: &PublicKey) -> bool {
         self.suspects.get(peer).is_some_and(|it| it.by.len() > 1 || it.is_unreachable)
     }
@@ -130,12 +134,13 @@ impl Suspicions {
         self.suspects.get(peer).map(|suspect| suspect.since)
     }
 
-    /// Returns since when the peer is suspected, if a neighbour saw it fail.
+    /// Returns since when the peer is suspected, if the suspicion is witnessed: it came from a
+    /// neighbour that saw the peer's link fail, and not from a failed challenge.
     pub(in crate::core::membership) fn witnessed_at(&self, peer: &PublicKey) -> Option<Duration> {
         self.suspects.get(peer).filter(|it| it.is_witnessed()).map(|it| it.since)
     }
 
-    /// Returns whether an accuser already knew the announcement `seq`.
+    /// Returns whether `seq` is the newest announcement that the peer's accusers claim to know.
     pub(in crate::core::membership) fn covers(&self, peer: &PublicKey, seq: u64) -> bool {
         self.suspects.get(peer).is_some_and(|suspect| suspect.seq == seq)
     }
@@ -177,7 +182,7 @@ impl Suspicions {
         suspect.seq = suspect.seq.max(suspect_seq);
         if let Some(last) = suspect.by.get_mut(&by) {
             *last = seq.max(*last);
-        } else if suspect.by.len() < CERTAIN {
+        } else if suspect.by.len() < ENOUGH_ACCUSERS {
             suspect.by.insert(by, seq);
             suspect.confirmed_at = now;
         }
@@ -194,8 +199,8 @@ impl Suspicions {
         self.suspects.get(peer).and_then(|it| it.by.get(by)).is_some_and(|last| *last < seq)
     }
 
-    /// Withdraws the suspicion by `by`. Returns `true` instead if it is the only one, which the
-    /// caller must then treat as refuted.
+    /// Withdraws the suspicion that `by` has raised. If `by` is the only accuser, changes nothing
+    /// and returns `true`; the caller must then treat the suspicion as refuted.
     pub(in crate::core::membership) fn retract(
         &mut self,
         peer: &PublicKey,
@@ -207,14 +212,15 @@ impl Suspicions {
         if !is_last {
             suspect.by.remove(by);
             suspect.retracted_at.get_or_insert(now);
-            // A failed dial counts for less than a response to another node.
+            // The peer has responded to another node, which outweighs this node's failed dial.
             suspect.is_unreachable = false;
         }
         is_last
     }
 
-    /// Records an announcement that the peer sent at `at`. Returns how long after a suspicion that
-    /// was, if it refutes one. It may come too late, after the removal.
+    /// Records an announcement that the peer sent at `at`. If it refutes a suspicion, returns the
+    /// time from that suspicion to `at`. This includes a refutation that arrives after the peer was
+    /// removed.
     pub(in crate::core::membership) fn refute(
         &mut self,
         peer: &PublicKey,
@@ -245,8 +251,9 @@ impl Suspicions {
         self.suspects.remove(peer);
     }
 
-    /// Drops the suspicions of a peer that was removed. If it returns so soon that more time would
-    /// have saved it, it gets that time in future.
+    /// Drops the suspicions of a peer that was removed, but remembers when they began. If the peer
+    /// returns so soon that a longer timeout would have kept it listed, it gets that timeout in
+    /// future.
     pub(in crate::core::membership) fn on_removed(&mut self, peer: PublicKey) {
         if let Some(Suspect { since, timeout, .. }) = self.suspects.remove(&peer) {
             self.history(peer).removed = Some((since, since + timeout.step() * MAX_DELAY_STEPS));
@@ -298,13 +305,15 @@ impl Suspicions {
         expired
     }
 
-    /// Extends the waits of concurrent suspects, whom an outage may explain. It runs from the start
-    /// of that outage, so a peer that comes into doubt late does not get the whole wait again.
+    /// Extends the timeouts of peers that are suspected at the same time, since a network outage
+    /// may explain their silence. The extension is measured from the start of that outage, so a
+    /// peer that comes into doubt late gets only the remainder.
     fn share_waits(&mut self, n_peers: usize) {
         let mut suspects: Vec<_> = self.suspects.values_mut().collect();
         suspects.sort_by_key(|it| it.doubted_at);
         let starts: Vec<_> = suspects.iter().map(|it| it.doubted_at).collect();
-        // Each timeout has its own end, or one peer could extend the wait for all.
+        // The end of the wait is tracked per failure timeout, or one peer with a long timeout could
+        // extend the wait for all.
         let mut ends = BTreeMap::<_, Duration>::new();
         for it in suspects {
             let detection = it.timeout.step() + it.timeout.silence();
@@ -320,7 +329,7 @@ impl Suspicions {
     #[cfg(test)]
     pub(in crate::core::membership) fn check_invariants(&self) {
         assert!(self.suspects.len() <= MAX_SUSPECTS && self.histories.len() <= MAX_HISTORIES);
-        assert!(self.suspects.values().all(|it| (1..=CERTAIN).contains(&it.by.len())));
+        assert!(self.suspects.values().all(|it| (1..=ENOUGH_ACCUSERS).contains(&it.by.len())));
     }
 }
 
@@ -338,18 +347,20 @@ impl Suspect {
             + steps(STEPS_PER_DECADE * n_decades);
         let for_doubt = match self.by.len() {
             // In a network of three nodes there are only two accusers.
-            n if n >= CERTAIN.min(n_peers.max(2)) => Duration::ZERO,
+            n if n >= ENOUGH_ACCUSERS.min(n_peers.max(2)) => Duration::ZERO,
             1 if !self.is_unreachable => return None,
             _ => steps(TWO_ACCUSERS_STEPS),
         };
         let limits = [
-            // Without a witness, it may only lack a link. Three rounds of challengers dial it.
+            // If no neighbour saw it fail, the peer may only lack a link. Leave time for three
+            // rounds of challengers to dial it.
             self.doubted_at + steps(if self.is_witnessed() { 0.0 } else { 10.0 }),
             self.since + wait + for_doubt,
             self.doubted_at + wait + self.shared_wait,
             // Each further suspicion gets its own time to be refuted.
             self.confirmed_at + steps(1.0),
-            // The peer was alive then, and gets as long as after any other response.
+            // A retraction shows that the peer was alive at that time, so it gets as long as after
+            // any other response.
             self.retracted_at.map_or(Duration::ZERO, |at| at + self.timeout.silence() + wait),
             // This node may have to request the refutation over its own slow uplink.
             self.since + health.delay,

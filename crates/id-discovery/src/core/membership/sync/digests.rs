@@ -15,25 +15,30 @@ use crate::core::{
     failure_detector::FailureTimeout, membership::announce::jitter, scale::LARGE, timings::SURGE,
 };
 
-/// Maximum number of this node's former digests that still count as a match. Origin: more changes
-/// than a network of the largest size has in flight.
+/// Maximum number of this node's former digests that still count as a match. Origin: even a network
+/// of the largest size has fewer changes in flight.
 const MAX_RECENT: usize = 64;
-/// The steps for which a changed digest waits for a ping. Origin: the longest gap between pings.
+/// The most steps between two digests on a link while a change waits to be piggybacked on a ping.
+/// Origin: this is the longest gap between pings.
 const PIGGYBACK_STEPS: u32 = 5;
-/// A neighbour's table is clearly larger if it has one more entry for this many, so the sync is
-/// early. Before the first match, this node may have joined too late for a broadcast.
-const SURPLUS_PER: u32 = 32;
-const FIRST_SURPLUS_PER: u32 = 256;
-/// An early sync waits this fraction of the shortest ordinary wait.
+/// A sync starts early if the neighbour has more entries than this node, by over this node's number
+/// divided by this value.
+const SURPLUS_DIVISOR: u32 = 32;
+/// The divisor that applies until the digests have matched once. It makes the threshold lower,
+/// because this node may have joined too late to receive a broadcast.
+const FIRST_SURPLUS_DIVISOR: u32 = 256;
+/// An early sync waits for the shortest ordinary wait divided by this.
 const EARLY_DIVISOR: u32 = 4;
-/// An ordinary sync waits one more silence for this many entries.
+/// The wait before an ordinary sync grows by the default ping timeout for this many entries.
 const ENTRIES_PER_SILENCE: u32 = 256;
-/// How often a lasting difference doubles the wait.
+/// The most times that a lasting difference doubles the wait before a sync.
 const MAX_DOUBLINGS: u32 = 10;
-/// A neighbour with one more entry for this many is synced from even in a surge.
-const URGENT_SURPLUS_PER: u32 = 4;
-/// A broadcast takes one more silence for this many nodes, and at most so many more.
+/// A surge does not delay a sync if the neighbour's surplus of entries exceeds this node's number
+/// divided by this value, plus the size at which a network counts as large.
+const URGENT_SURPLUS_DIVISOR: u32 = 4;
+/// The time that a broadcast may take grows by the default ping timeout for this many nodes.
 const NODES_PER_SILENCE: u32 = 32;
+/// The most ping timeouts that are added to that time.
 const MAX_EXTRA_SILENCES: u32 = 3;
 
 /// A summary of the unsuspected entries of a table, its owner's included. It is only a hint: a
@@ -45,7 +50,8 @@ pub(crate) struct TableDigest {
 }
 
 impl TableDigest {
-    /// Returns the digest after a peer's sequence number has changed. `None` if it does not count.
+    /// Returns the digest after a peer's sequence number has changed from `old` to `new`. Either is
+    /// `None` if the digest does not include the peer at that point.
     pub(in crate::core::membership) fn replace(
         self,
         peer: &PublicKey,
@@ -60,7 +66,7 @@ impl TableDigest {
     }
 }
 
-/// What a node tells its neighbours about its table.
+/// The summary of its table that a node sends to its neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TableStatus {
     digest: TableDigest,
@@ -94,7 +100,8 @@ struct Link {
     sync_at: Option<Duration>,
     /// The syncs since the digests last matched.
     n_syncs: u32,
-    /// Whether they ever did. Until then, this node may have joined too late for a broadcast.
+    /// Whether the digests have ever matched. Until they do, this node may lack a broadcast that
+    /// was sent before it joined.
     has_matched: bool,
     /// Whether the neighbour was unknown, and has not been synced from.
     is_stranger: bool,
@@ -115,8 +122,8 @@ impl Digests {
         }
     }
 
-    /// Returns the digest to send to a neighbour now. A change waits for a ping, whose packet it
-    /// shares, for up to [`PIGGYBACK_STEPS`].
+    /// Returns the digest to send to a neighbour now, if any. A changed digest is piggybacked on
+    /// the next ping, or sent alone once [`PIGGYBACK_STEPS`] have passed since the last one.
     pub(in crate::core::membership) fn take_due(
         &mut self,
         peer: PublicKey,
@@ -151,7 +158,7 @@ impl Digests {
             return;
         }
         let lacks_peers = theirs.n_entries
-            > n + n / if link.has_matched { SURPLUS_PER } else { FIRST_SURPLUS_PER };
+            > n + n / if link.has_matched { SURPLUS_DIVISOR } else { FIRST_SURPLUS_DIVISOR };
         let wait = if lacks_peers {
             shortest / EARLY_DIVISOR
         } else {
@@ -163,7 +170,8 @@ impl Digests {
         }
     }
 
-    /// Syncs from an unknown neighbour `at` this time, unless it sends a digest first.
+    /// Schedules a sync from an unknown neighbour for `at`. The neighbour's first digest replaces
+    /// that schedule.
     pub(in crate::core::membership) fn expect(&mut self, peer: PublicKey, at: Duration) {
         let link = self.links.entry(peer).or_default();
         (link.sync_at, link.is_stranger) = (Some(at), true);
@@ -171,10 +179,11 @@ impl Digests {
 
     /// Returns the neighbours whose tables differ, each with the time to sync from it.
     ///
-    /// Tables always differ in a surge, so one sync per `SURGE.sync_gap` checks for gaps until `calm_at`.
+    /// Tables always differ during a surge. Until `surge_ends_at`, a node of a large network
+    /// therefore syncs only once per `SURGE.sync_gap`, to check for gaps.
     pub(in crate::core::membership) fn differing(
         &self,
-        calm_at: Duration,
+        surge_ends_at: Duration,
     ) -> impl Iterator<Item = (Duration, PublicKey)> {
         let n = self.own.n_entries;
         self.links.iter().filter_map(move |(peer, link)| {
@@ -182,18 +191,19 @@ impl Digests {
             if link.is_catching_up && !link.has_matched && n_theirs < n && link.theirs.is_some() {
                 return None;
             }
-            if n as usize <= LARGE + 1 || n_theirs > n + n / URGENT_SURPLUS_PER + LARGE as u32 {
+            if n as usize <= LARGE + 1 || n_theirs > n + n / URGENT_SURPLUS_DIVISOR + LARGE as u32 {
                 return Some((due, *peer));
             }
             let has_caught_up = link.is_early && n >= n_theirs;
             let due = if has_caught_up { due + time_in_flight(n) } else { due };
-            let calm_at = if n_theirs > n { calm_at } else { calm_at + time_in_flight(n) / 2 };
-            Some((due.max(calm_at.min(due.max(self.synced_at) + SURGE.sync_gap)), *peer))
+            let surge_ends_at =
+                if n_theirs > n { surge_ends_at } else { surge_ends_at + time_in_flight(n) / 2 };
+            Some((due.max(surge_ends_at.min(due.max(self.synced_at) + SURGE.sync_gap)), *peer))
         })
     }
 
-    /// Records that a neighbour has just entered the topic. It has less to offer than to fetch, and
-    /// may be slow, so it is not synced from until it has caught up.
+    /// Records that a neighbour has just entered the topic. It probably lacks more entries than it
+    /// can supply, and may be slow, so this node does not sync from it until it has caught up.
     pub(in crate::core::membership) fn await_catch_up(&mut self, peer: PublicKey) {
         self.links.entry(peer).or_default().is_catching_up = true;
     }
@@ -221,7 +231,8 @@ impl Digests {
         }
     }
 
-    /// Returns whether the source is a stranger whose table has never matched.
+    /// Records the start of a sync from `peer`. Returns whether the peer is a previously unknown
+    /// neighbour whose digest has never matched.
     pub(in crate::core::membership) fn on_sync_started(
         &mut self,
         peer: &PublicKey,
@@ -234,8 +245,9 @@ impl Digests {
         })
     }
 
-    /// Repeats the digest for the source, which may have to sync in turn. Fetched peers are news
-    /// that gossip will not bring, so all neighbours then get it at once.
+    /// Records the end of a sync, and makes this node's digest due for the source, which may have
+    /// to sync in turn. If the sync has added peers, the digest is due for all neighbours, because
+    /// gossip will not deliver these peers to them.
     pub(in crate::core::membership) fn on_sync_ended(
         &mut self,
         source: &PublicKey,
@@ -255,8 +267,8 @@ impl Digests {
     }
 }
 
-/// Returns how long a broadcast may take among `n` nodes. Syncs that race a slow one would slow it
-/// further, on every node that it has yet to reach.
+/// Returns how long a broadcast may take among `n` nodes. Syncs wait for this time, because every
+/// node that a slow broadcast has yet to reach would otherwise sync, and slow it further.
 fn time_in_flight(n: u32) -> Duration {
     FailureTimeout::default().silence() * (1 + (n / NODES_PER_SILENCE).min(MAX_EXTRA_SILENCES))
 }

@@ -23,7 +23,7 @@ use crate::core::membership::{
     dials::verifier::VERIFY_AFTER,
     event::{Provenance, valid_for},
     liveness::challenges::Stage,
-    sync::BATCH,
+    sync::SMALL_TABLE,
 };
 
 impl Membership {
@@ -105,17 +105,20 @@ impl Membership {
         }
     }
 
-    /// Takes an entry in the table of `by` as a sign of life, unless that table may be outdated.
-    /// In a large network, recalling every peer would cost more than a brief wrong entry.
+    /// Handles a peer that `by` lists with the same announcement as this node. That counts as a
+    /// sign of life, unless the table of `by` may be outdated. With hundreds of peers it always
+    /// counts, because recalling them all would cost more than briefly listing a dead one.
     fn on_vouched(&mut self, peer: &PublicKey, by: &PublicKey) {
-        if !self.may_be_outdated(by) || self.table.len() > 4 * BATCH {
+        if !self.may_be_outdated(by) || self.table.len() > 4 * SMALL_TABLE {
             self.on_sign_of_life(peer);
         }
         self.out.changed |= self.presence.on_listed(peer);
     }
 
-    /// Returns whether the table of `by` may list long-dead peers. A response can precede the digest
-    /// that says so, or outlast the link. Earlier releases and observers exchange no digests.
+    /// Returns whether the table of `by` may list long-dead peers. Its digest reports that, but a
+    /// sync response can arrive before the first digest or after the link has closed. Without a
+    /// digest the table counts as outdated, unless none is expected: earlier releases and observers
+    /// exchange no digests.
     fn may_be_outdated(&self, by: &PublicKey) -> bool {
         self.syncs.is_recovering(by).unwrap_or_else(|| {
             let entry = self.entry(by).or_else(|| self.presence.last_entry(by));
@@ -126,7 +129,8 @@ impl Membership {
     fn count_listed(&mut self, by: &PublicKey, author: &PublicKey, verdict: Verdict) {
         let Some(sync) = self.syncs.in_flight(by) else { return };
         sync.unlisted.remove(author);
-        // Each entry may be a sign of life.
+        // Read the whole response while peers are out of reach, since even a known entry is a sign
+        // of life.
         sync.reads_all |= self.presence.has_out_of_reach();
         match verdict {
             Verdict::New => sync.n_added += 1,
@@ -136,14 +140,14 @@ impl Membership {
         }
     }
 
-    /// Handles a new peer from the table of `by`. The first ones from another partition are
-    /// rebroadcast, since earlier releases would fetch them only minutes later.
+    /// Handles a new peer from the table of `by`. The first announcements from another partition
+    /// are rebroadcast, since nodes of earlier releases would fetch them only minutes later.
     fn on_fetched(&mut self, tag: NetworkTag, author: PublicKey, by: PublicKey, now: Now) {
         self.audits.on_added(by, author, now.mono);
         let is_own_join = !self.presence.has_synced()
-            || self.neighbours.in_join_window(now.mono) && self.table.len() >= BATCH;
+            || self.neighbours.in_join_window(now.mono) && self.table.len() >= SMALL_TABLE;
         let is_merge =
-            self.syncs.in_flight(&by).is_some_and(|it| it.is_merge && it.n_added <= BATCH);
+            self.syncs.in_flight(&by).is_some_and(|it| it.is_merge && it.n_added <= SMALL_TABLE);
         if let Some(entry) =
             self.table.get(&author).filter(|_| is_merge && !is_own_join && !self.is_resuming())
         {
@@ -192,16 +196,16 @@ impl Membership {
                     let age = now.unix.saturating_sub(signed_at);
                     self.admit_announcement(tag, announcement, Provenance::Imported(by), age, now)
                 }
-                Err(error) => self.dismiss(Refusal::from(&error)),
+                Err(error) => self.refuse_unrecorded(Refusal::from(&error)),
             }
         } else {
-            self.dismiss(Refusal::Denied)
+            self.refuse_unrecorded(Refusal::Denied)
         };
         self.out.push(Effect::Judged(verdict));
     }
 
     /// Increments the counter of a refusal that has no author to record.
-    fn dismiss(&mut self, reason: Refusal) -> Verdict {
+    fn refuse_unrecorded(&mut self, reason: Refusal) -> Verdict {
         self.out.stats.count_refusal(reason);
         Verdict::Refused(reason)
     }
@@ -218,7 +222,7 @@ impl Membership {
         let (author, seq) = (announcement.claimed().node_id, announcement.claimed().seq);
         if author == self.me {
             let refusal = self.on_own_announcement(tag, announcement, via, age, now);
-            return self.dismiss(refusal);
+            return self.refuse_unrecorded(refusal);
         }
         match self.check_announcement(tag, announcement, via, age, now) {
             Ok(entry) => self.merge(entry, via, now.mono.saturating_sub(age), now),
@@ -246,8 +250,10 @@ impl Membership {
             .as_ref()
             .map(|it| it.announcement.seq)
             .is_none_or(|held| seq > held || seq < held && !is_first_in_topic);
-        // Neither proves that the peer is alive now. An accuser can claim to know any number, so
-        // its suspicion must give way even so.
+        // Two kinds of announcement do not prove that the peer is alive now, and cause a challenge:
+        // one that an accuser already knew, and a synced one without watchers that restores a peer
+        // which had fallen silent. The suspicion ends even so, because an accuser can claim to know
+        // any sequence number.
         let is_doubtful = self.suspicions.covers(&author, seq)
             || matches!(via, Provenance::Synced(_))
                 && old.is_none()
@@ -346,7 +352,8 @@ impl Membership {
             None => self.allocate_slot(author, via, heard, now)?,
         };
         let announcement = self.check_signature(announcement, via, now)?;
-        // This may be the last announcement before a crash. A recall gets a fresh one.
+        // An old announcement does not restore a gone peer, since it may be the last one before a
+        // crash. A live peer sends a fresh one when it is recalled.
         let is_old =
             age > 2 * limits::DEFAULT_FAILURE_TIMEOUT && !matches!(via, Provenance::Imported(_));
         let is_hearsay = via.introducer().is_some_and(|by| self.may_be_outdated(&by));
@@ -417,7 +424,8 @@ impl Membership {
         let has_room = !self.table.is_full();
         let is_synced = matches!(via, Provenance::Synced(_));
         let n_claimed = if is_synced { self.n_unproven(&by) } else { self.table.n_claimed(&by) };
-        // A joining node has no other tables to compare with, and free slots cost only memory.
+        // A joining node accepts more peers from one table, since it has no other table to compare
+        // with, and filling free slots costs only memory.
         let is_joining = is_synced
             && self.neighbours.is_joining(now.mono)
             && n_claimed < self.config.max_joining;
@@ -445,16 +453,17 @@ impl Membership {
     ) -> Result<(), Refusal> {
         let author = claimed.author();
         self.check_origin(tag, claimed, now)?;
-        // The responder itself would have to probe this peer, so it is probably dead. Accepting it
-        // would pass it from table to table for as long as nodes join.
+        // The statement is stale even for the node that supplied it, so the peer is probably dead.
+        // Accepting it would pass the entry from table to table for as long as nodes join.
         if age > claimed.lifetime() {
             return Err(Refusal::Expired);
         }
         self.check_precedence(tag, &author, claimed.seq())
     }
 
-    /// Checks the network, the author and the timestamp of a statement that has arrived under the secret
-    /// with this tag. Tags are public, so one from another topic would bypass that topic's secret.
+    /// Checks the network, the author and the timestamp of a statement that has arrived under the
+    /// secret with this tag. The statement must carry the same tag: tags are public, so a node
+    /// could otherwise make statements for a topic whose secret it lacks.
     pub(in crate::core::membership) fn check_origin<T: Statement>(
         &self,
         tag: NetworkTag,
@@ -484,7 +493,8 @@ impl Membership {
             return self.on_own_leave(tag, leave, from, now);
         }
         let admitted = match self.precheck(tag, leave.claimed(), Duration::ZERO, now) {
-            // Another node has repeated it.
+            // An expired leave is accepted if it explains a peer's absence. Another node has
+            // rebroadcast it for the nodes that missed it.
             Err(Refusal::Expired) if self.misses_leave(&author, seq) => {
                 self.check_precedence(tag, &author, seq)
             }

@@ -1,7 +1,7 @@
 //! The announcements of a peer that is in several [topics](crate::core::membership::topics).
 //!
-//! The one from the best topic is the peer's entry in the table. The other topics keep theirs as
-//! copies, for the nodes and clients that accept only their tag.
+//! The announcement from the highest-ranked topic is the peer's entry in the table. The other
+//! topics keep theirs as copies, for the nodes and clients that accept only that topic's tag.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,8 +22,9 @@ impl Membership {
         if listed.tag() == tag { Some(listed) } else { self.topic(tag)?.copies.get(peer) }
     }
 
-    /// Returns whether `new` replaces `old` as the peer's entry. Among accepted secrets, an
-    /// announcement that is no longer renewed gives way, since its author may have lost that secret.
+    /// Returns whether `new` replaces `old` as the peer's entry. The higher-ranked topic usually
+    /// wins. However, an announcement that is no longer renewed loses to a newer one under any
+    /// accepted secret, since its author may have lost the other secret.
     pub(in crate::core::membership) fn replaces(&self, new: &Entry, old: &Entry) -> bool {
         let outdates = |one: &Entry, other: &Entry| {
             let overdue =
@@ -75,8 +76,8 @@ impl Membership {
         }
     }
 
-    /// Drops the peer's announcement in one topic. Returns `false` instead if that is its entry, and
-    /// no accepted topic has a copy.
+    /// Drops the peer's announcement in one topic. If that announcement is the peer's entry and no
+    /// accepted topic has a copy to replace it, changes nothing and returns `false`.
     pub(in crate::core::membership) fn drop_announcement(
         &mut self,
         tag: NetworkTag,
@@ -108,8 +109,10 @@ impl Membership {
 
     /// Applies the leave of a listed peer to its topic. Returns whether the peer has left the network.
     ///
-    /// A peer that lags may have moved on, so it is challenged. It counts as having left only if it
-    /// fails to respond. No peer moves on until `HANDOVER.linger` after this node has followed, however.
+    /// A peer that is known only under a removed secret may have left that topic for a newer one.
+    /// It is therefore challenged, and counts as having left only if it fails to respond. The
+    /// exception is a leave within `HANDOVER.linger` after this node entered a newer topic: no peer
+    /// leaves the old topic that soon, unless it is stopping.
     pub(in crate::core::membership) fn is_final_leave(
         &mut self,
         leave: &SignedLeave,
@@ -147,7 +150,11 @@ impl Membership {
     }
 
     /// Removes the peer from the topics that no longer admit it. Returns whether it is still listed.
-    pub(in crate::core::membership) fn confine(&mut self, entry: &Entry, now: Now) -> bool {
+    pub(in crate::core::membership) fn enforce_topic_access(
+        &mut self,
+        entry: &Entry,
+        now: Now,
+    ) -> bool {
         let (peer, tag) = (entry.node_id(), entry.tag());
         let is_refused = self.topic(tag).is_some_and(|it| !it.access.admits(&peer));
         let is_gone =

@@ -65,7 +65,8 @@ pub struct Entry {
     pub introducer: PublicKey,
     /// When the peer was last heard, by this node or by the peer whose table listed it.
     pub heard: Moment,
-    /// Like `heard`, but excluding this node's own dials; [`Moment::NEVER`] if there were only those.
+    /// Like `heard`, but excluding this node's own dials. It is [`Moment::NEVER`] if the peer was
+    /// heard only by such dials.
     pub(in crate::core::membership) relayed: Moment,
     /// When the peer last answered a dial by this node, on the clock of [`Now::mono`](crate::core::Now::mono).
     pub verified: Option<Duration>,
@@ -75,13 +76,15 @@ pub struct Entry {
     pub(in crate::core::membership) last_dial: Option<Dialled>,
     /// The rate limit on the peer's announcements.
     pub(in crate::core::membership) author: Bucket,
-    /// The announced failure timeout in milliseconds, as on the wire. Each poll of a link needs it.
+    /// The announced failure timeout in milliseconds, as on the wire. It is cached because each
+    /// poll of a link reads it.
     pub(in crate::core::membership) timeout_millis: u32,
-    /// The announced watchers, which each scan of the table needs.
+    /// The announced watchers, cached because each scan of the table reads them.
     pub(in crate::core) watchers: Option<Watchers>,
-    /// The author's generation, which each scan needs too.
+    /// The protocol generation of the peer's release, cached for the same scans.
     pub(in crate::core::membership) release: Release,
-    /// Whether the tag of a hub is announced, or may be in the tag set. Scans for hubs skip the rest.
+    /// Whether the announcement has the hub tag, or has a tag set that may contain it. Searches for
+    /// hubs skip all other entries.
     pub(in crate::core) may_be_hub: bool,
     /// Whether the announcement has its tag set.
     pub(crate) tags: TagState,
@@ -168,8 +171,8 @@ impl Entry {
         matches!(self.tags, TagState::Held { .. })
     }
 
-    /// Returns whether the peer is unverified and introduced itself, so that other known peers may
-    /// not know it.
+    /// Returns whether the peer is unverified and delivered its first announcement itself. The
+    /// other peers in the table may then not know it.
     pub(in crate::core::membership) fn is_self_introduced(&self) -> bool {
         let is_heard = self.source == Source::Gossip && self.introducer == self.node_id();
         is_heard && self.verified.is_none()
@@ -225,7 +228,7 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
-    /// Each step of 16 bytes adds a megabyte to a full table.
+    /// Every 16 bytes in an entry add a megabyte to a full table.
     #[test]
     #[cfg(target_pointer_width = "64")]
     fn entry_stays_small() {

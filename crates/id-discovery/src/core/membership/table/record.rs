@@ -1,4 +1,5 @@
-//! The record of a peer: which of two claims about it wins, and the events of a change.
+//! The precedence between two claims about a peer's liveness, and the events that a change of its
+//! record causes.
 
 use std::time::Duration;
 
@@ -52,8 +53,9 @@ impl Membership {
         self.record(peer).filter(|it| it.state == State::Alive).map(|it| it.seq)
     }
 
-    /// Checks that the peer's own statement with `seq` takes precedence over its record. Earlier
-    /// releases number the statements of each topic separately.
+    /// Checks that the peer's own statement with `seq` takes precedence over its record. For a
+    /// listed peer, only the announcement in the same topic is compared, because earlier releases
+    /// number the statements of each topic separately.
     pub(in crate::core::membership) fn check_precedence(
         &self,
         tag: NetworkTag,
@@ -101,7 +103,8 @@ impl Membership {
             self.out.emit(PeerEvent::between(before.as_ref(), after, was_lost));
         }
         self.out.changed = true;
-        // A scan reads the whole table, and in a surge a newcomer may arrive before its watchers.
+        // The scan for unwatched peers may wait for the end of a surge. It reads the whole table,
+        // and during a surge a newcomer's announcement may arrive before those of its watchers.
         let can_wait = (before.is_none() || self.is_filling() && self.suspicions.n_suspects() == 0)
             && self.last_event < self.syncs.surge.until()
             && self.announcer.forwarder().is_none()

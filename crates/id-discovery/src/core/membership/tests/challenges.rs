@@ -48,10 +48,11 @@ fn invented_peers_are_removed_within_the_limits_on_dials() {
         let mut world = judge();
         world.node.begin_with_known(Vec::new(), is_private, world.now);
         (1..=200).for_each(|seed| announce_unwatched(&mut world, &mut Peer::new(seed)));
-        // In a private network no budget holds back a dial, which would then count as failed.
+        // In a private network, dials do not wait for a budget, since the challenge would then
+        // fail.
         let n_dials = if is_private { world.node.config.max_probes } else { 16 };
         assert_eq!(probed(&effects_of(world.run_for(secs(10)))).len(), n_dials);
-        // Only a private network redials them.
+        // Only a node of a private network redials unverified peers after their removal.
         let n_redials = probed(&effects_of(world.run_for(secs(20)))).len();
         assert!(n_redials <= if is_private { 8 } else { 0 }, "{n_redials}");
         assert_eq!(world.node.table_size(), 0);

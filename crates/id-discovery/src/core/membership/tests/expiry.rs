@@ -256,7 +256,7 @@ fn abandoned_slot_is_reused_at_once() {
         world.meet(peer);
     });
     let first = probed(&effects_of(world.run_for(secs(181))))[0];
-    // This makes the next probe time out between two sweeps.
+    // This delay makes the next probe time out between two sweeps.
     world.run_for(secs(30));
     let effects = world.handle(Event::Probed { peer: first, answer: Err(FailKind::Timeout) });
     let second = probed(&effects)[0];

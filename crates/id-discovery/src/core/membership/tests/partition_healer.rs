@@ -237,7 +237,7 @@ fn departed_ephemeral_members_share_one_dial_a_minute() {
     let peers: BTreeSet<_> = dials.iter().map(|it| it.0).collect();
     assert_eq!((dials.len(), peers.len()), (30, 30));
 
-    // Neither a new loss nor a permanent member waits for them.
+    // Neither a newly lost peer nor a permanent member waits behind the departed ephemeral members.
     [98, 99].into_iter().for_each(|seed| lose(&mut world, seed));
     failed_dials(&mut world, secs(200));
     let n_dials = |world: &mut World, peer, time| {

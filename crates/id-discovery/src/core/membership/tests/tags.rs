@@ -29,7 +29,7 @@ fn set(version: u32) -> TagSet {
 const NEIGHBOUR: u16 = 1000;
 const OTHER: u16 = 1001;
 
-/// Returns a settled node that lists both.
+/// Returns a settled node that lists the neighbour and the second member.
 fn settled() -> World {
     let mut world = World::settled();
     for seed in [NEIGHBOUR, OTHER] {

@@ -1,4 +1,4 @@
-//! One table through a change of the secret.
+//! The peer table while the network's secret changes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -230,7 +230,8 @@ fn leave_that_overtakes_the_new_announcement_is_not_reported() {
 
 #[test]
 fn peer_that_stops_before_it_follows_has_left() {
-    // Only a late leave can be that of a peer that has moved on, and needs a challenge.
+    // Only a late leave can come from a peer that has moved to the new topic, so only that one
+    // causes a challenge.
     for (stops_after, known_after) in [(0, 0), (2, 0), (3, 15)] {
         let mut office = Office::new(2);
         office.replace("new", true);
@@ -262,7 +263,8 @@ fn peer_is_judged_only_in_its_newest_topic() {
     office.announce(1, "new");
     office.accuse(0, 1, "old");
     assert!(office.events.is_empty());
-    // The second one lags, and its accuser may have left the old topic.
+    // Member 2 is still on the old secret. A suspicion of it counts in the new topic too, because
+    // its accuser may have left the old one.
     office.accuse(0, 1, "new");
     office.accuse(0, 2, "new");
     assert!(matches!(office.events[..], [PeerEvent::Suspect(_), PeerEvent::Suspect(_)]));

@@ -1,8 +1,9 @@
-//! The peer states that applications and operators see, and the time since each gone peer went.
+//! The peer states that applications and operators see, and the time at which each gone peer
+//! disappeared.
 //!
-//! An isolated node removes no peers, because its own silence says nothing about them. It cannot
-//! reach them either, so it marks them as out of reach until each shows a sign of life: a message,
-//! a response, or an entry in a neighbour's table.
+//! An isolated node removes no peers, because their silence may be its own fault. It cannot reach
+//! them either, so it marks them as out of reach until each shows a sign of life: a message, a
+//! response, or an entry in a neighbour's table.
 //!
 //! Removed peers are shown as gone for a configurable time. Peers that have left or were revoked are
 //! then *retired*: no list shows them, but the node still knows why they are absent.
@@ -34,12 +35,12 @@ use crate::core::{
 
 /// How often an isolated node checks for further silent peers.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a response keeps a peer reachable for an isolated node. Origin: it dials its peers at
-/// least every 30 s.
+/// How long an isolated node shows a peer as reachable after its response to a dial. Origin: such a
+/// node dials its peers at least every 30 s.
 const RESPONSE_VALID_FOR: Duration = Duration::from_secs(60);
-/// Maximum number of remembered peers. Origin: a guess; 1 MiB.
+/// Maximum number of remembered peers. Origin: a guess; they take 1 MiB.
 const MAX_GONE: usize = 1024;
-/// How long gone peers are remembered by default. Origin: a long weekend.
+/// How long gone peers are remembered by default. Origin: this covers a long weekend.
 pub(in crate::core::membership) const REMEMBER_GONE: Duration = Duration::from_secs(72 * 3600);
 /// How long a refusal at the neighbour limit is shown. Origin: a refused node retries at least
 /// every 30 s.
@@ -50,7 +51,7 @@ const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
 pub(crate) struct GonePeer {
     pub(crate) entry: Arc<Entry>,
     pub(crate) state: PeerState,
-    /// When this node noticed it.
+    /// When this node noticed that the peer was gone.
     pub(crate) since: Moment,
     /// The peer's last sign of life.
     seen: Moment,
@@ -87,18 +88,21 @@ pub(in crate::core::membership) struct Presence {
     /// Peers of an earlier run whose state is not yet known.
     earlier: Arc<GonePeers>,
     reunion: Reunion,
-    /// Empty unless claims are trusted, since a stranger can announce any name.
+    /// The peers that may replace a gone peer of the same name. It stays empty in a public network,
+    /// where a stranger can announce any name.
     newcomers: Newcomers,
     remember_for: Duration,
-    /// Tells the permanent members of the roster.
+    /// The roster's reserved names, which identify its permanent members.
     pub(in crate::core::membership) members: ReservedNames,
-    /// Whether unverified peers are remembered. False where strangers could invent them.
-    pub(in crate::core::membership) trusts_claims: bool,
+    /// Whether the network has a secret. Only then are unverified peers remembered, since strangers
+    /// cannot invent them.
+    pub(in crate::core::membership) is_private: bool,
     /// Whether a neighbour's table was read since the last isolation.
     has_synced: bool,
-    /// Whether any was read since the start.
+    /// Whether a neighbour's table was read since the node started.
     has_ever_synced: bool,
-    /// Whether that table may cover only one partition.
+    /// Whether the join still waits for other bootstrap candidates, because the first table may
+    /// cover only one partition.
     is_join_pending: bool,
     /// The node that last refused a request at its neighbour limit, and when.
     neighbour_limit: Option<(PublicKey, Duration)>,
@@ -170,7 +174,7 @@ impl Presence {
     }
 
     /// Records that the node is isolated, and marks silent peers as out of reach when that is due.
-    /// They get as long as if all were suspected at once.
+    /// The delay is the suspicion timeout that would apply if all peers were suspected at once.
     pub(in crate::core::membership) fn on_isolated(
         &mut self,
         table: &Table,
@@ -258,7 +262,7 @@ impl Presence {
     /// Records a new identity, which replaces the gone peers of its name.
     fn on_newcomer(&mut self, entry: &Entry, now: Duration) {
         let name = &entry.announcement.name;
-        if !self.trusts_claims || name.is_none() {
+        if !self.is_private || name.is_none() {
             return;
         }
         self.newcomers.insert(entry, self.has_ever_synced.then_some(now));
@@ -303,13 +307,14 @@ impl Presence {
         if has_left || out_of_reach.is_none() {
             let event = if has_left { PeerEvent::Left } else { PeerEvent::Lost };
             out.emit([event(gone.shown(now))]);
-            // The successor has joined already, so the last event of the name would be this one.
+            // The successor was reported when it joined. Report it as back, or the last event for
+            // this name would be the departure of its predecessor.
             let shown =
                 successor.filter(|it| !self.is_out_of_reach(it)).and_then(|it| table.get(&it));
             out.emit(shown.cloned().map(Peer::new).map(PeerEvent::Back));
         }
         if (has_departed || state != PeerState::Lost)
-            && (self.trusts_claims || entry.verified.is_some())
+            && (self.is_private || entry.verified.is_some())
         {
             let state = if successor.is_some() { PeerState::Replaced } else { state };
             self.remember(GonePeer { state, ..gone }, now.mono);
@@ -337,7 +342,7 @@ impl Presence {
         let peers = match peer.state {
             _ if is_shown => &mut self.gone,
             PeerState::Revoked => &mut self.retired,
-            PeerState::Left if self.trusts_claims => &mut self.retired,
+            PeerState::Left if self.is_private => &mut self.retired,
             _ => return,
         };
         // Peers that left are dropped first, then replaced ones: neither is missing.
@@ -352,14 +357,15 @@ impl Presence {
     pub(in crate::core::membership) fn expire(&mut self, now: Duration) -> bool {
         self.reunion.expire(now);
         let is_recent = |it: &GonePeer| it.since.age(now) < self.remember_for;
-        // An alert for a dead member must not end by itself, unless the retention was shortened.
+        // A missing permanent member stays listed, so that a monitoring alert for it does not end
+        // by itself. This does not apply if the retention was shortened.
         let is_kept = |it: &GonePeer| {
             it.state.is_missing()
                 && self.remember_for >= REMEMBER_GONE
                 && self.members.is_permanent(&it.entry.node_id())
         };
         let old = self.gone.values().filter(|it| !is_recent(it) && !is_kept(it));
-        // The retention may have been extended.
+        // Retired peers are shown again if the retention has been extended.
         let recent =
             self.retired.values().filter(|it| it.state == PeerState::Left && is_recent(it));
         let misfiled: Vec<_> = old.chain(recent).cloned().collect();
@@ -464,7 +470,8 @@ impl Membership {
         let peer = entry.node_id();
         let state = match why {
             Removal::Left { .. } => PeerState::Left,
-            // A revoked node denies all members, none of which has failed.
+            // Once this node is revoked, it denies all members. They have not failed, so they are
+            // not shown as lost.
             Removal::Denied if self.is_revoked() => PeerState::OutOfReach,
             Removal::Denied if !self.access.admits(&peer) => PeerState::Revoked,
             _ => PeerState::Lost,
@@ -498,15 +505,15 @@ impl Membership {
 
     /// Returns whether the network has a secret.
     pub(crate) fn is_private(&self) -> bool {
-        self.presence.trusts_claims
+        self.presence.is_private
     }
 
-    /// Records whether the join still waits for candidates that a source has named.
+    /// Records whether the join still waits for candidates from a bootstrap source.
     pub(crate) fn set_join_pending(&mut self, is_pending: bool) {
         self.out.changed |= self.presence.is_join_pending != is_pending;
         self.presence.is_join_pending = is_pending;
         if is_pending {
-            self.syncs.hurry();
+            self.syncs.skip_next_gap();
         }
     }
 

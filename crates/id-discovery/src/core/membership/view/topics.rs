@@ -61,15 +61,18 @@ impl View {
         omitted.map(|it| it.tag())
     }
 
-    /// Returns whether a change of the secret leaves peers out of [`Self::under`]. The peers of
-    /// accepted secrets may differ for good, and a client that has these secrets merges them.
+    /// Returns whether [`Self::under`] omits peers because the secret is changing. `former` are the
+    /// tags of the former secrets that the client knows. Peers under another accepted secret do not
+    /// count: they may stay there permanently, and a client that holds both secrets merges the
+    /// lists.
     pub(crate) fn is_changing_for(&self, tag: NetworkTag, former: &[NetworkTag]) -> bool {
         let is_lagging = |it: NetworkTag| !self.accepts(it) && !former.contains(&it);
         self.omitted_in(tag).any(|it| !self.accepts(tag) || is_lagging(it))
     }
 
-    /// Returns the view for the holders of one secret, or `None` if the node has left its topic.
-    /// Unless that secret was removed, it includes the peers that lag under a tag that `is_known`.
+    /// Returns the view for the holders of one secret, or `None` if the node has left that secret's
+    /// topic. Unless the secret was removed, the view includes the peers that are still on a
+    /// removed secret whose tag passes `is_known`.
     pub(crate) fn under(
         self: &Arc<Self>,
         tag: NetworkTag,

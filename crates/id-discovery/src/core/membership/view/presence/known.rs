@@ -7,10 +7,12 @@ use id_proto::{PeerState, SignedAnnouncement, Source};
 use super::GonePeer;
 use crate::core::membership::{Entry, Membership, Moment, Now};
 
-/// The saved state of a peer that a stranger could have invented. The next run waits for it, but
-/// never shows it as gone. No other saved peer has this state.
+/// The state under which an unverified peer of a public network is saved, since a stranger could
+/// have invented it. The next run waits for such a peer, but never shows it as gone. The value is
+/// only a marker: no other peer is saved in this state.
 const UNVERIFIED: PeerState = PeerState::Suspected;
-/// Maximum number of such peers that are saved. Origin: half of the file's capacity.
+/// Maximum number of unverified peers that are saved. Origin: they then take at most half of the
+/// file's capacity.
 const MAX_UNVERIFIED: usize = 1024;
 
 /// A peer of an earlier run: its announcement, its state, and the time since it went.
@@ -27,7 +29,7 @@ impl Membership {
     /// Restores the peers of an earlier run. None expires yet, because the retention may still be
     /// changed.
     pub(crate) fn begin_with_known(&mut self, known: Vec<KnownPeer>, is_private: bool, now: Now) {
-        self.presence.trusts_claims = is_private;
+        self.presence.is_private = is_private;
         for peer in self.admitted(known, now.mono) {
             let id = peer.entry.node_id();
             if peer.state == UNVERIFIED {

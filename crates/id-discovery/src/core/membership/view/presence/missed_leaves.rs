@@ -1,9 +1,10 @@
 //! Repeats a peer's leave for the nodes that have missed it, and would show the peer as lost.
 //!
-//! A node keeps the signed leave of each gone peer. It broadcasts that again when a neighbour recalls
-//! the peer or still lists it. A node recalls the peers that it lost while it was off, isolated or in
-//! another partition. In a private network it also recalls single lost peers, because it may not have
-//! noticed a short outage. Only the peer's own signature turns `lost` into `left`.
+//! A node keeps the signed leave of each gone peer, and rebroadcasts it when a neighbour recalls
+//! the peer or still lists it. To obtain missed leaves, a node recalls the peers that it lost while
+//! it was off, isolated or in another partition. In a private network it also recalls peers that
+//! are lost one or two at a time, because it may not have noticed a short outage of its own. Only
+//! the peer's own signature turns `lost` into `left`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,21 +20,24 @@ use crate::core::{
     scale::LARGE,
 };
 
-/// The delay of the first recalls, and in a large network their least and greatest further delay.
-/// Origin: peers that are about to return have done so by then, and most nodes see another's recall.
+/// The delay before the first recalls. Origin: peers that are about to return have done so by then.
 const FIRST_DELAY: Duration = Duration::from_secs(2);
-const SPREAD: Duration = Duration::from_secs(10);
-/// The number of recalls in a round, and the gap between rounds. Origin: the burst of challenges.
-const ROUND: usize = 16;
+/// In a large network, each node adds between one and two times this delay. Origin: most nodes then
+/// see another node's recall first, and send none.
+const RECALL_JITTER: Duration = Duration::from_secs(10);
+/// The number of recalls in a round. Origin: it equals the burst of the rate limit for challenges.
+const RECALLS_PER_ROUND: usize = 16;
+/// The gap between two rounds.
 const ROUND_GAP: Duration = Duration::from_secs(30);
-/// Peers that were lost within this time may be in one partition. Origin: twice the bound on
-/// failure detection.
+/// Peers that were lost within this time of each other may be in the same partition. Origin: this
+/// is twice the guaranteed time for detecting a failure.
 const SAME_OUTAGE: Duration = Duration::from_secs(60);
 /// Maximum number of recalls of one lost peer. Origin: a guess; a partition may heal in steps.
 const MAX_RECALLS: u8 = 3;
-/// More peers than this that are lost together, without an outage of this node, have failed. Origin:
-/// a guess; the recalls of all nodes would double the traffic after a mass failure.
-const FEW: usize = 2;
+/// The most peers that are recalled if they are lost together while this node has no outage. Any
+/// further ones are assumed to have failed. Origin: a guess; recalls by all nodes would double the
+/// traffic after a mass failure.
+const MAX_LOST_TOGETHER: usize = 2;
 
 /// The lost peers that may have left unnoticed. Bounded by the number of gone peers.
 #[derive(Debug, Default)]
@@ -41,7 +45,7 @@ pub(super) struct MissedLeaves {
     wanted: BTreeSet<PublicKey>,
     n_recalls: BTreeMap<PublicKey, u8>,
     round_at: Option<Duration>,
-    /// Whether the network was large with the wanted peers, when their rounds began.
+    /// Whether the network, counting the `wanted` peers, was large when the current rounds began.
     was_large: bool,
 }
 
@@ -53,7 +57,7 @@ impl MissedLeaves {
     }
 
     pub(super) fn want_if_few(&mut self, peer: PublicKey) {
-        if self.wanted.len() < FEW {
+        if self.wanted.len() < MAX_LOST_TOGETHER {
             self.want(peer);
         }
     }
@@ -91,7 +95,8 @@ impl Membership {
         if missed.round_at.is_none() && !missed.wanted.is_empty() {
             missed.was_large = is_large || self.table.len() + missed.wanted.len() > LARGE;
             let share = 1.0 + jitter::of_node(&self.me);
-            let spread = if missed.was_large { SPREAD.mul_f64(share) } else { Duration::ZERO };
+            let spread =
+                if missed.was_large { RECALL_JITTER.mul_f64(share) } else { Duration::ZERO };
             missed.round_at = Some(now.mono + FIRST_DELAY + spread);
         }
         if missed.round_at.take_if(|at| now.mono >= *at).is_none() {
@@ -100,7 +105,7 @@ impl Membership {
         let is_lost = |peer: &_| gone.get(peer).is_some_and(|it| it.state == PeerState::Lost);
         missed.wanted.retain(|peer| is_lost(peer) && !is_observer);
         missed.n_recalls.retain(|peer, _| is_lost(peer));
-        let round: Vec<_> = missed.wanted.iter().copied().take(ROUND).collect();
+        let round: Vec<_> = missed.wanted.iter().copied().take(RECALLS_PER_ROUND).collect();
         round.iter().for_each(|peer| missed.on_recalled(*peer));
         missed.round_at = (!missed.wanted.is_empty()).then_some(now.mono + ROUND_GAP);
         missed.was_large &= missed.round_at.is_some();
@@ -117,7 +122,7 @@ impl Membership {
         }
     }
 
-    /// Returns the peer's leave, if it has followed the announcement `seq`.
+    /// Returns the peer's leave, if it is newer than the announcement `seq`.
     pub(in crate::core::membership) fn leave_after(
         &self,
         peer: &PublicKey,
@@ -127,7 +132,7 @@ impl Membership {
         gone.leave.as_ref().filter(|leave| leave.seq > seq)
     }
 
-    /// Broadcasts the peer's leave again, if it has followed the announcement `seq`.
+    /// Broadcasts the peer's leave again, if it is newer than the announcement `seq`.
     pub(in crate::core::membership) fn repeat_leave(&mut self, peer: &PublicKey, seq: u64) {
         if let Some(leave) = self.leave_after(peer, seq).cloned() {
             self.out.broadcast(leave.network_tag, GossipMessage::leave(&leave), true);

@@ -1,17 +1,18 @@
 //! Tracks the known peers that have not appeared since a restart, or since the end of an isolation.
 //!
-//! The first table may come from a node that has had the same fault. It then proves neither that a
-//! missing peer is gone, nor that a listed peer is alive. The node's list counts as incomplete while
-//! it awaits such a peer.
+//! The first table may come from a node that has had the same fault. That table then proves neither
+//! that a missing peer is gone, nor that a listed peer is alive. This node's peer list counts as
+//! incomplete while it awaits such a peer.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 
-/// How long a peer is awaited. Origin: the timeout of a dial.
+/// How long a peer is awaited. Origin: a dial times out after the same time.
 pub(super) const REUNION_TIME: Duration = Duration::from_secs(10);
-/// The same for a peer that a neighbour still lists, with an announcement too old to accept. Origin:
-/// the bound on failure detection, by which that neighbour has heard or removed the peer.
+/// How long a peer is awaited if a neighbour still lists it, with an announcement that is too old
+/// to accept. Origin: this is the guaranteed time for detecting a failure, within which that
+/// neighbour has heard or removed the peer.
 pub(super) const DISPUTED_REUNION_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]

@@ -100,8 +100,9 @@ impl View {
         !self.isolated && !self.neighbours.is_empty() && !self.knowledge.presence.has_ever_synced
     }
 
-    /// Returns whether a peer is missing since a restart or an isolation, and may still appear. A
-    /// node that hears no peer waits only after its start, and otherwise counts as isolated.
+    /// Returns whether a peer has been missing since a restart or an isolation, and may still
+    /// appear. A node that hears no peer waits only just after its start; later it is reported as
+    /// isolated instead.
     pub(crate) fn awaits_reunion(&self, now: Duration) -> bool {
         (now < REUNION_TIME || !self.isolated && !self.entries.is_empty())
             && self.knowledge.presence.reunion.iter().any(|(_, until)| now < *until)
