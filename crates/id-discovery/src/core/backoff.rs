@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use crate::core::timings::RECONNECT;
 
-/// The number of attempts after which a search is settled. Origin: they take about a minute.
+/// The number of initial attempts, which all get the full timeout. Origin: these attempts take
+/// about a minute.
 pub(crate) const QUICK_ATTEMPTS: u32 = 6;
-/// One in this many later attempts gets the full timeout. Origin: a guess; they add a quarter to the
-/// traffic of the others.
+/// After the initial attempts, one in this many gets the full timeout. Origin: a guess; the full
+/// attempts add a quarter to the traffic of the brief ones.
 pub(crate) const FULL_EVERY: u32 = 8;
 
-/// Returns whether attempt number `n` at a silent peer may end early.
+/// Returns whether attempt number `n` to dial an unresponsive peer may use a short timeout.
 ///
-/// QUIC sends a dozen full packets to each address in ten seconds, and the next attempt is a
-/// retransmission too. An occasional long one still finds a peer behind a slow path or lookup.
+/// During a full dial of ten seconds, QUIC sends a dozen full-size packets to each address. Most of
+/// them are unnecessary, because the next attempt also acts as a retransmission. An occasional full
+/// dial still finds a peer whose path or address lookup is slow.
 pub(crate) fn is_brief(n: u32) -> bool {
     n > QUICK_ATTEMPTS && !n.is_multiple_of(FULL_EVERY)
 }

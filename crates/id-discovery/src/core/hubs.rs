@@ -7,11 +7,13 @@
 //! | `Faulty` | does not relay at an address where it has proved its key | with backoff, or when something changes |
 //! | `Unreachable` | does not respond | the same |
 //!
-//! A check finds a hub's address, or the reason why it has none. The endpoint's own connection shows
-//! whether the hub relays. A failed hub costs nothing but dials, so it stays unless a spare needs its place.
+//! A check finds a hub's working address, or the reason why it has none. Whether the hub relays is
+//! shown by the endpoint's own connection to it. Keeping a failed hub costs only dials, so it stays
+//! in use unless a spare hub needs its slot. A spare is a working hub to which this node has no
+//! connection.
 //!
-//! All members lose an overloaded hub at the same time, and their checks would keep it overloaded. In
-//! a large network, the checks are therefore spread out, and their shortest interval grows.
+//! All members lose an overloaded hub at the same time, and their checks would keep it overloaded.
+//! In a large network, the checks are therefore spread out, and their shortest interval grows.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -24,20 +26,23 @@ use id_proto::{
 
 use super::{View, roster::Roster, scale::LARGE};
 
-/// The first and the longest interval between failed checks. Origin: a fifth of the failure timeout,
-/// and the longest with which a repaired hub is used within 30 s.
+/// The interval after the first failed check. Origin: it is a fifth of the failure timeout.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest interval between failed checks. Origin: it is the longest with which a repaired hub
+/// is used again within 30 s.
 const MAX_BACKOFF: Duration = Duration::from_secs(16);
-/// The interval for a working hub without a connection, and the longest of all. Origin: a guess.
+/// The interval between checks of a working hub to which this node has no connection. No other
+/// interval is longer. Origin: a guess.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// In a large network, the shortest interval is this much longer for each further peer. Origin: a hub
-/// then gets ten checks a second, which take 4 % of a core.
+/// The minimum interval between checks grows by this much for each peer beyond `LARGE`. Origin: a
+/// hub then receives ten checks a second from all members together, which take 4 % of a core.
 const INTERVAL_PER_PEER: Duration = Duration::from_millis(100);
-/// An urgent check starts at a random time within this fraction of that extra time, and of at most
-/// [`MAX_SPREAD`]. Origin: a guess; a failover among 100 takes 2 s longer.
+/// In a large network, an urgent check is delayed by a random time of up to the minimum interval
+/// divided by this, and at most [`MAX_SPREAD`]. Origin: a guess; among 100 nodes, a failover then
+/// takes 2 s longer.
 const SPREAD_DIVISOR: u32 = 4;
 const MAX_SPREAD: Duration = Duration::from_secs(10);
-/// Maximum number of hubs that are checked. Origin: a spare for each hub in use.
+/// Maximum number of hubs that are checked. Origin: it allows one spare for each hub in use.
 const MAX_CHECKED: usize = 2 * MAX_HUBS;
 
 /// The result of a hub's last check.
@@ -53,7 +58,7 @@ pub(crate) enum HubState {
     Unreachable,
 }
 
-/// The result of a request to a hub's TCP port that shows no working relay.
+/// The way in which a request to a hub's TCP port failed to reach a working relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     PortClosed,
@@ -81,29 +86,31 @@ pub(crate) struct Candidate {
 pub(crate) struct Known {
     pub(crate) candidate: Candidate,
     pub(crate) state: HubState,
-    /// The last address at which it was up. This needs no new proof, so it works without UDP.
+    /// The last address at which the hub was up. The hub need not prove its key there again, so the
+    /// address can be checked without UDP.
     pub(crate) proven: Option<SocketAddr>,
-    /// The address at which a host name has last led to its key, without a proof.
+    /// The address that a host name last gave for this hub's key. The hub has not proved its key
+    /// there.
     pub(crate) named: Option<SocketAddr>,
     /// The state of this node's connection to the proven address, if it has or dials one.
     pub(crate) login: Option<Login>,
     is_checking: bool,
-    /// `None` while nothing calls for another check.
+    /// The time of the next check, or `None` if no check is needed.
     due: Option<Duration>,
     /// Whether the next check is due only because this node had no connection at the last one.
     is_spare: bool,
     interval: Duration,
     /// The earliest time of the next check.
-    free_at: Duration,
+    earliest_check_at: Duration,
     pace: Pace,
 }
 
-/// The delays of checks in a large network.
+/// The delays that spread out the checks in a large network.
 #[derive(Debug, Default, Clone, Copy)]
 struct Pace {
     /// The least time from one check of a hub to the next.
     gap: Duration,
-    /// This node's delay of an urgent check.
+    /// The random delay that this node adds to an urgent check.
     offset: Duration,
 }
 
@@ -130,7 +137,8 @@ impl HubTable {
         &self.0
     }
 
-    /// Adopts the `listed` hubs, best first. Other hubs stay, in doubt, while `may_return` holds.
+    /// Replaces the hubs by `listed`, which is ordered best first. An unlisted hub that has been up
+    /// before is kept, and marked as in doubt, while `may_return` is true for it.
     pub(crate) fn update(
         &mut self,
         listed: Vec<Candidate>,
@@ -147,7 +155,8 @@ impl HubTable {
             let old = before.iter().position(|it| it.candidate.id == candidate.id);
             let mut known =
                 old.map_or_else(|| Known::new(candidate.clone()), |at| before.remove(at));
-            // The connection to a hub shows better than the table whether it works.
+            // An active connection is better evidence than the peer table, so a connected hub is
+            // checked again only if its addresses have changed.
             let is_news = known.candidate.addrs != candidate.addrs || !known.is_connected();
             if std::mem::replace(&mut known.candidate, candidate) != known.candidate && is_news {
                 known.hurry(now);
@@ -182,8 +191,9 @@ impl HubTable {
         self.0.iter_mut().filter(|it| !it.is_checking).filter_map(start).collect()
     }
 
-    /// Records that a host name leads to the key `id` at `addr`. That reveals a hub's new address long
-    /// before gossip can: iroh sends new handshakes along the dead path of an open connection.
+    /// Records that a host name gives the address `addr` for the key `id`. This reveals a hub's new
+    /// address long before gossip can, because iroh sends new handshakes along the dead path of an
+    /// open connection.
     pub(crate) fn on_named(&mut self, id: PublicKey, addr: SocketAddr, now: Duration) {
         for hub in self.0.iter_mut().filter(|it| it.candidate.id == id) {
             let is_known = hub.proven == Some(addr) || hub.candidate.addrs.contains(&addr);
@@ -203,7 +213,8 @@ impl HubTable {
                 if hub.is_connected() && hub.is_spare {
                     hub.due = None;
                 }
-                // A connection needs no further check, unless the last one has failed.
+                // A pending login needs no check. Neither does an active one, unless the hub's last
+                // check has failed.
                 if !(login == Some(Login::Pending) || hub.is_connected() && !hub.has_failed()) {
                     hub.hurry(now);
                 }
@@ -212,7 +223,8 @@ impl HubTable {
         has_new
     }
 
-    /// Records the result of a check. Returns the hub if it works, and should be dialled again now.
+    /// Records the result of a check. Returns the hub if it is up but this node's connection to it
+    /// has failed, so that the caller dials it again now.
     pub(crate) fn on_checked(
         &mut self,
         id: PublicKey,
@@ -220,7 +232,8 @@ impl HubTable {
         now: Duration,
     ) -> Option<Hub> {
         let known = self.0.iter_mut().find(|it| it.candidate.id == id)?;
-        (known.state, known.is_checking, known.free_at) = (state, false, now + known.pace.gap);
+        (known.state, known.is_checking, known.earliest_check_at) =
+            (state, false, now + known.pace.gap);
         if let HubState::Up(addr) = state
             && known.proven.replace(addr) != Some(addr)
         {
@@ -233,9 +246,9 @@ impl HubTable {
         };
         known.interval = MAX_BACKOFF.min(2 * known.interval);
         known.is_spare = known.is_up() && known.login.is_none() && known.due.is_none();
-        // A change during the check has left its own time.
+        // A change during the check may already have scheduled the next one.
         let next = known.due.into_iter().chain(wait.map(|wait| now + wait)).min();
-        known.due = next.map(|at| at.max(known.free_at));
+        known.due = next.map(|at| at.max(known.earliest_check_at));
         known.hub().filter(|_| known.is_up() && known.login == Some(Login::Failed))
     }
 
@@ -244,7 +257,8 @@ impl HubTable {
         self.0.iter().filter_map(Known::hub).take(MAX_HUBS).collect()
     }
 
-    /// Returns the hubs to use, the working ones first. If none works, this node may be offline.
+    /// Returns the hubs to use, the working ones first. If none works, the failed ones are all
+    /// eligible, because this node itself may be offline.
     pub(crate) fn usable(&self) -> Vec<Hub> {
         let has_working = self.0.iter().any(Known::relays);
         let works = |it: &&Known| it.relays() || !it.has_failed();
@@ -267,7 +281,7 @@ impl Known {
             due,
             is_spare: false,
             interval: MIN_INTERVAL,
-            free_at: Duration::ZERO,
+            earliest_check_at: Duration::ZERO,
             pace: Pace::default(),
         }
     }
@@ -293,8 +307,9 @@ impl Known {
         }
     }
 
-    /// Returns the hub as it is reported: a login is of use only with the endpoint's `attachment` to
-    /// the multiplexer.
+    /// Returns a copy for status reports, in which an active login is replaced by `attachment`, the
+    /// state of the endpoint's connection to the multiplexer. No hub relays without that
+    /// connection.
     pub(crate) fn with_attachment(&self, attachment: Login) -> Self {
         let login = self.login.map(|it| if it == Login::Active { attachment } else { it });
         Self { login, ..self.clone() }
@@ -314,8 +329,9 @@ impl Known {
         !self.pace.gap.is_zero()
     }
 
-    /// Returns whether the hub has long been silent, to both the checks and the membership. The latter
-    /// redials it by UDP, and its return causes a new check.
+    /// Returns whether the hub seems to be switched off: its checks have long had no response, and
+    /// the membership has it in doubt too. The membership keeps redialling the hub over UDP, and
+    /// the hub's return triggers a new check.
     pub(crate) fn is_off(&self) -> bool {
         self.state == HubState::Unreachable
             && self.interval == MAX_BACKOFF
@@ -324,7 +340,7 @@ impl Known {
     }
 
     fn hurry(&mut self, now: Duration) {
-        let at = self.free_at.max(now + self.pace.offset);
+        let at = self.earliest_check_at.max(now + self.pace.offset);
         self.is_spare = false;
         (self.interval, self.due) = (MIN_INTERVAL, Some(self.due.map_or(at, |due| due.min(at))));
     }

@@ -26,7 +26,8 @@ use super::{
 pub(crate) enum Input<'a> {
     /// An event for the membership.
     Event(Event<'a>),
-    /// The counters of all neighbours in a topic, in response to [`Output::PollLinks`] with this time.
+    /// The counters of all neighbours in a topic, in response to [`Output::PollLinks`] with this
+    /// time.
     Links(Duration, Links),
     /// The digest of a neighbour's table.
     Digest(PublicKey, TableStatus),
@@ -34,9 +35,9 @@ pub(crate) enum Input<'a> {
     LinkLost(PublicKey),
     /// Sets this node's failure timeout.
     FailureTimeout(FailureTimeout),
-    /// A source names a peer.
+    /// A bootstrap source has reported a peer.
     Found { peer: EndpointAddr, source: Source },
-    /// A source no longer names a peer.
+    /// A bootstrap source no longer reports a peer.
     Gone { peer: PublicKey, source: Source },
     /// Replaces the configured bootstrap peers.
     Configured(BTreeMap<PublicKey, EndpointAddr>),
@@ -70,7 +71,8 @@ pub(crate) enum Input<'a> {
     Observed { by: PublicKey, addr: SocketAddr, was_dialled: bool },
     /// A neighbour names peers that probably accept connections.
     Referral(Vec<PublicKey>),
-    /// This peer has passed the node's join on in a large network, and may soon close its own link.
+    /// This peer has forwarded the node's join request in a large network, and may soon close its
+    /// own link to the node.
     Forwarded(PublicKey),
     /// This node or a peer has refused a request at its neighbour limit.
     LimitReached(PublicKey),
@@ -96,17 +98,17 @@ pub(crate) enum Priority {
 pub(crate) enum Output {
     /// An effect of the membership, other than [`Effect::Join`] and [`Effect::Broadcast`].
     Effect(Effect),
-    /// An action in one topic. It is void if the node has left that topic.
+    /// An action in one topic. It is ignored if the node has left that topic.
     In(NetworkTag, TopicOutput),
     /// Be in exactly these topics from now on, the one in use first.
     Topics(Vec<TopicPlan>),
     /// Close the connection to this neighbour: the peer or the link is dead.
     Disconnect(PublicKey),
-    /// Report the counters of the neighbours in each topic by [`Input::Links`], with this time. The
-    /// report must not overtake their messages.
+    /// Report the link counters of each topic's neighbours in an [`Input::Links`] that carries this
+    /// time. The report must not overtake messages that were received from those neighbours.
     PollLinks(Duration),
-    /// Push the next broadcast to all neighbours. The only eager one may be dead or slow, and a
-    /// lazy one would request it a round trip later.
+    /// Push the next broadcast to all neighbours. The only eager peer may be dead or slow, and a
+    /// lazy peer would request the message only a round trip later.
     GraftAll,
     /// Log that a neighbour has fallen silent or recovered.
     Silence { peer: PublicKey, is_silent: bool },
@@ -114,8 +116,8 @@ pub(crate) enum Output {
     Stalled(Duration),
     /// Deliver the event to applications.
     Emit(PeerEvent),
-    /// Request the keyring of this peer. It answers from another network, so the secret may have
-    /// been rotated.
+    /// Request the keyring of this peer. The peer responds from another network, so the secret may
+    /// have been rotated.
     RequestKeyring(EndpointAddr),
     /// Request tag sets. Report by [`Input::TagSets`] and [`Input::TagRequestEnded`].
     RequestTags(TagRequest),

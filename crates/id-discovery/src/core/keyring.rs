@@ -29,7 +29,8 @@ pub(crate) use self::{admission::Admission, changes::SigningKeys, sharing::Restr
 use super::roster::{Currency, JoinRefusal, Roster, RosterRefusal};
 use super::rotation::Follow;
 
-/// Maximum number of nodes in a keyring. Origin: that many fit beside the longest secrets.
+/// Maximum number of nodes in a keyring. Origin: this many ids still fit into a keyring whose
+/// secrets have the maximum length.
 const MAX_MEMBERS: usize = 8000;
 
 /// The networks that a node should be in.
@@ -92,7 +93,8 @@ pub(crate) struct Secrets {
     /// The network used instead of a configured secret that was replaced.
     successor: Option<Network>,
     history: SecretHistory,
-    /// The keys whose keyrings are accepted without a roster, and whose roster is accepted.
+    /// The trusted operator keys. Without a roster, the node accepts the keyrings that they sign,
+    /// and a roster that one of them has founded.
     trusted: BTreeSet<PublicKey>,
     /// The operator key of the data directory, which other nodes may not trust.
     own_key: Option<PublicKey>,
@@ -102,19 +104,21 @@ pub(crate) struct Secrets {
     admission: Option<Admission>,
     /// The Unix time in seconds at which this node's lease is renewed.
     renew_at: Option<u64>,
-    /// The Unix time in seconds at which that was decided. A clock that was ahead then may have shown
-    /// the lease or the invitation as expired.
+    /// The Unix time in seconds at which `renew_at` was computed. It is computed again if the clock
+    /// goes back, because a clock that was ahead may have shown the lease or the invitation as
+    /// expired.
     renewal_planned_at: u64,
     /// The member that has last refused this node and its invitations.
     refused_by: Option<PublicKey>,
-    /// The roster with the notice of this node's revocation. A restarted node requests it again.
+    /// A copy of the roster that includes the records which revoke this node. It is not saved, so a
+    /// restarted node requests those records again.
     revoking: Option<Roster>,
     /// Whether the last peer had a roster that this node did not accept.
     lacks_roster: bool,
     keyring: Option<SignedKeyring>,
     /// The networks of the keyring's secrets.
     networks: Vec<(Network, SecretState)>,
-    /// Whether this run has signed the keyring.
+    /// Whether this node has signed the current keyring since it started.
     is_signer: bool,
     /// Valid keyrings that conflict with ours, until an operator merges them.
     rivals: Vec<SignedKeyring>,
@@ -124,11 +128,11 @@ pub(crate) struct Secrets {
     is_unsaved: bool,
     /// The networks whose secret a restart would lose.
     unsaved_secrets: BTreeSet<NetworkTag>,
-    /// The ones among them that the current write covers.
+    /// The subset of `unsaved_secrets` that the write in progress contains.
     saving_secrets: BTreeSet<NetworkTag>,
-    /// The Unix time in seconds at which pushed records have to be saved.
+    /// The Unix time in seconds by which the records that neighbours have pushed must be saved.
     save_at: Option<u64>,
-    /// Whether the last attempt to save has failed. A save that is merely pending is no fault.
+    /// Whether the last attempt to save has failed. A save that is only pending is not a failure.
     has_save_failed: bool,
     /// Whether the previous run failed to save a revocation.
     is_behind: bool,
@@ -139,17 +143,17 @@ pub(crate) struct Secrets {
 pub(crate) struct PersistedSecrets {
     pub(crate) keyring: Option<SignedKeyring>,
     pub(crate) history: SecretHistory,
-    /// The network of its primary secret.
+    /// The network of the previous run's primary secret.
     pub(crate) used: Option<Network>,
     pub(crate) roster: Option<Roster>,
     pub(crate) admission: Option<Admission>,
-    /// Whether it knew a revocation that `keyring` lacks.
+    /// Whether the previous run knew a revocation that `keyring` lacks.
     pub(crate) is_behind: bool,
 }
 
 impl Secrets {
-    /// Combines the configured secrets with the persisted state, which is discarded if it knows
-    /// none of them.
+    /// Combines the configured secrets with the persisted state. Without a roster, the persisted
+    /// secrets are discarded if they include none of the configured ones.
     pub(crate) fn new(
         me: PublicKey,
         configured: ActiveNetworks,
@@ -303,8 +307,9 @@ impl Secrets {
         self.keyring.as_ref().map_or(0, |keyring| keyring.version)
     }
 
-    /// Returns the secrets to follow. Operators count a node as having a secret, and the revocations
-    /// before it, only once the node has saved it.
+    /// Returns the secrets whose topics the node has to be in. Unsaved secrets are marked, because
+    /// operators must not assume that a node has a secret, and the revocations before it, until the
+    /// node has saved it.
     pub(crate) fn to_follow(&self) -> Follow {
         Follow {
             wanted: self.wanted().all().cloned().collect(),
@@ -353,7 +358,7 @@ impl Secrets {
         self.saving_secrets = self.unsaved_secrets.clone();
     }
 
-    /// Records whether that copy is on disk.
+    /// Records whether the write that began with `begin_save` has succeeded.
     pub(crate) fn end_save(&mut self, is_saved: bool) {
         self.is_unsaved |= !is_saved;
         self.has_save_failed = !is_saved;
@@ -361,12 +366,12 @@ impl Secrets {
         self.unsaved_secrets.retain(|tag| !(is_saved && covered.contains(tag)));
     }
 
-    /// Has the state saved again.
+    /// Marks the state as unsaved, so that it is written again.
     pub(crate) fn require_save(&mut self) {
         self.is_unsaved = true;
     }
 
-    /// Returns the work that this node or an operator's has yet to do.
+    /// Returns the work that is left for this node or for an operator's node.
     pub(crate) fn unfinished(&self) -> BTreeSet<Unfinished> {
         let all = [
             (self.has_save_failed, Unfinished::Unsaved),

@@ -30,19 +30,23 @@ pub(crate) enum KeyringHint {
     Update(PublicKey, RosterUpdate),
 }
 
-/// Maximum number of tracked peers with a newer version. Origin: a guess; one is enough.
+/// Maximum number of tracked peers with a newer version. Origin: a guess; one peer that responds is
+/// enough.
 const MAX_HOLDERS: usize = 64;
 
-/// Number of absent peers that an isolated node polls. Origin: a guess; some may be gone for good.
+/// The number of peers in a node's first poll, and in each poll while it is isolated. Origin: a
+/// guess; some of them may be gone for good.
 pub(crate) const MAX_POLLED: usize = 8;
-/// Number that a node with peers polls, and how much longer it may wait. Origin: they cost less
-/// than 100 B/s in a network whose members come and go.
-const MAX_POLLED_BESIDE: usize = 2;
-const MAX_SLOWDOWN: usize = 10;
+/// The number of peers in each later poll of a node that is not isolated. Origin: the polls then
+/// cost less than 100 B/s in a network whose members come and go.
+const MAX_POLLED_WHILE_CONNECTED: usize = 2;
+/// The longest interval between polls is multiplied by the number of present peers, up to this
+/// factor. Origin: it keeps the polls within the same 100 B/s.
+const MAX_POLL_BACKOFF_FACTOR: usize = 10;
 
-/// The numbers of known peers that a node hears and misses.
+/// The numbers of known peers that are present and absent.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Company {
+pub(crate) struct PeerCounts {
     /// Zero if the node is isolated.
     pub(crate) n_present: usize,
     pub(crate) n_absent: usize,
@@ -130,18 +134,19 @@ impl KeyringSync {
         }
     }
 
-    /// Polls while the node misses at least half of its peers, which may have changed networks. The
-    /// others may be revoked, or may have missed the change too.
-    pub(crate) fn observe(&mut self, company: Company, now: Duration, random: f64) {
-        let is_alone = company.n_present == 0;
+    /// Schedules polls while at least half of the known peers are absent, since they may have moved
+    /// to a new secret. The present peers are no evidence against that: they may be revoked, or may
+    /// have missed the change too.
+    pub(crate) fn observe(&mut self, peer_counts: PeerCounts, now: Duration, random: f64) {
+        let is_alone = peer_counts.n_present == 0;
         if !std::mem::replace(&mut self.is_alone, is_alone) && is_alone && self.n_polls > 0 {
             (self.poll_at, self.n_polls) = (None, 1);
         }
-        match (company.n_absent >= company.n_present, self.poll_at) {
+        match (peer_counts.n_absent >= peer_counts.n_present, self.poll_at) {
             (true, None) => {
                 let wait = ROSTER_SYNC.min_backoff.saturating_mul(1 << self.n_polls.clamp(1, 16));
-                let longest =
-                    ROSTER_SYNC.max_backoff * company.n_present.clamp(1, MAX_SLOWDOWN) as u32;
+                let longest = ROSTER_SYNC.max_backoff
+                    * peer_counts.n_present.clamp(1, MAX_POLL_BACKOFF_FACTOR) as u32;
                 self.poll_at = Some(now + with_jitter(wait.min(longest), random));
             }
             // The first poll always runs: the visible peers may have missed the rotation too.
@@ -177,7 +182,11 @@ impl KeyringSync {
     pub(crate) fn take_due_poll(&mut self, now: Duration) -> Option<usize> {
         self.poll_at.take_if(|at| now >= *at)?;
         self.n_polls = self.n_polls.saturating_add(1);
-        Some(if self.is_alone || self.n_polls == 1 { MAX_POLLED } else { MAX_POLLED_BESIDE })
+        Some(if self.is_alone || self.n_polls == 1 {
+            MAX_POLLED
+        } else {
+            MAX_POLLED_WHILE_CONNECTED
+        })
     }
 }
 
@@ -234,19 +243,19 @@ mod tests {
         assert_eq!(sync.take_peer(now + ROSTER_SYNC.max_jitter, 0.0, || None), Some(id(2)));
     }
 
-    fn company(n_present: usize, n_absent: usize) -> Company {
-        Company { n_present, n_absent }
+    fn peer_counts(n_present: usize, n_absent: usize) -> PeerCounts {
+        PeerCounts { n_present, n_absent }
     }
 
     #[test]
     fn node_beside_a_revoked_peer_keeps_polling() {
         let (mut sync, mut now) = (KeyringSync::new(T), T);
         for n in 0..20 {
-            sync.observe(company(1, 2), now, 0.5);
+            sync.observe(peer_counts(1, 2), now, 0.5);
             let due = sync.due().unwrap();
             assert!(due - now <= ROSTER_SYNC.max_backoff);
             now = due;
-            let expected = if n == 0 { MAX_POLLED } else { MAX_POLLED_BESIDE };
+            let expected = if n == 0 { MAX_POLLED } else { MAX_POLLED_WHILE_CONNECTED };
             assert_eq!(sync.take_due_poll(now), Some(expected));
         }
     }
@@ -254,17 +263,17 @@ mod tests {
     #[test]
     fn known_peers_are_polled_at_start_and_while_isolated() {
         let mut sync = KeyringSync::new(T);
-        sync.observe(company(5, 1), T, 0.5);
+        sync.observe(peer_counts(5, 1), T, 0.5);
         assert!(
             sync.take_due_poll(T).is_none()
                 && sync.take_due_poll(T + ROSTER_SYNC.first_poll).is_some()
         );
         let mut now = T + ROSTER_SYNC.first_poll;
-        sync.observe(company(5, 1), now, 0.5);
+        sync.observe(peer_counts(5, 1), now, 0.5);
         assert_eq!(sync.due(), None);
         let mut waits = Vec::new();
         for _ in 0..8 {
-            sync.observe(company(0, 0), now, 0.5);
+            sync.observe(peer_counts(0, 0), now, 0.5);
             let due = sync.due().unwrap();
             waits.push((due - now).as_secs());
             now = due;

@@ -8,8 +8,9 @@
 //!   with a [`Backoff`]. After a minute, most of these attempts are [brief](backoff::is_brief).
 //! - A node with few neighbours requests more ([`NeighbourSearch`]). It does not rejoin, because
 //!   each HyParView join changes the neighbours of up to ten other nodes.
-//! - An unheard peer is dialled at all local relays, since its last relay may be gone. After a
-//!   change of its own relay, a node closes silent connections and starts over.
+//! - A peer that the node no longer hears is dialled at all of the node's relays, since the peer's
+//!   last relay may be gone. After a change of its own relay, a node closes silent connections and
+//!   restarts its dials.
 //! - A connected node dials the candidates that it does not hear. One that answers is in another
 //!   partition, and a single link merges the two. The membership redials lost peers itself.
 
@@ -48,20 +49,24 @@ use crate::core::{
     timings::RECONNECT,
 };
 
-/// The size of HyParView's active view. Origin: iroh-gossip's, from the HyParView paper, p. 9.
+/// The size of HyParView's active view. Origin: iroh-gossip uses this value, from page 9 of the
+/// HyParView paper.
 pub(crate) const ACTIVE_VIEW: usize = 5;
 /// Maximum number of known peers that an isolated node dials at once. Origin: half may be dead, and
 /// one live peer is enough.
 const MAX_DIALLED: usize = 16;
-/// The same while its silent connections are still open. Origin: most outages end before they
-/// close, and every other node may be dialling too.
-const MAX_DIALLED_AT_FIRST: usize = 4;
-/// The last round that a search of the table starts without backoff. Origin: eight pass while the
-/// connections time out, and seven seconds then remain until the peers are reported.
+/// Maximum number of known peers that an isolated node dials at once while its silent connections
+/// are still open. Origin: most outages end before the connections close, and every other node may
+/// be dialling too.
+const MAX_DIALLED_WITH_OPEN_LINKS: usize = 4;
+/// The number of rounds in which an isolated node of a large private network dials its table
+/// without backoff. Origin: eight rounds pass while the connections time out, and seven seconds
+/// then remain until the peers are reported as gone.
 const SEARCH_ROUNDS: u32 = 15;
-/// The rate at which an isolated node joins peers that answered. Origin: one is enough but may
-/// vanish; each join costs up to ten nodes a neighbour.
-const JOINS: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
+/// The rate at which an isolated node joins through peers that have responded to a dial. Origin:
+/// one join is enough, but that peer may vanish. Each join makes up to ten nodes replace a
+/// neighbour.
+const JOIN_RATE: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
 
 /// The state machine of one node in one network: its membership, its overlay and its topics.
 #[derive(Debug)]
@@ -76,11 +81,11 @@ pub(crate) struct Core {
     search: NeighbourSearch,
     observed: ObservedAddrs,
     polls: Polls,
-    /// The policy that the mesh of each topic has, the one in use first.
+    /// The policy that was last sent to each topic's mesh. The topic in use comes first.
     policies: Vec<(NetworkTag, MeshPolicy)>,
     joins: Bucket,
     /// Until when a silent connection may lead through the previous relay.
-    moved_until: Duration,
+    old_relay_until: Duration,
     /// The outputs of the current input.
     outputs: Vec<Output>,
 }
@@ -88,7 +93,8 @@ pub(crate) struct Core {
 impl Core {
     pub(crate) fn new(membership: Membership, network: Network, seed: u64, now: Duration) -> Self {
         let mut candidates = Candidates::default();
-        // The peers that a sponsor has just listed are alive, and each join disturbs the overlay.
+        // The peers that the sponsor has just listed are alive, so one join is enough. Each further
+        // join would disturb the overlay.
         if membership.is_sponsored() {
             candidates.join_singly(now);
         }
@@ -103,7 +109,7 @@ impl Core {
             observed: ObservedAddrs::default(),
             polls: Polls::default(),
             joins: Bucket::default(),
-            moved_until: Duration::ZERO,
+            old_relay_until: Duration::ZERO,
             outputs: Vec::new(),
         };
         core.send_policy(now);
@@ -132,7 +138,8 @@ impl Core {
         self.membership.view()
     }
 
-    /// Handles one input that concerns no particular topic. The caller must perform the outputs in order.
+    /// Handles one input that concerns no particular topic. The caller must perform the outputs in
+    /// order.
     pub(crate) fn handle<'a>(&mut self, input: impl Into<Input<'a>>, now: Now) -> Vec<Output> {
         self.handle_in(self.membership.tag(), input, now)
     }
@@ -151,7 +158,8 @@ impl Core {
             },
             input => input,
         };
-        // Before any timer or closed connection is taken at face value.
+        // Detect a stall first, so that the expired timers and closed connections that it caused
+        // are not blamed on peers.
         let requested_at = if let Input::Links(at, _) = &input { Some(*at) } else { None };
         if let Some(length) = self.polls.stall(requested_at, now.mono) {
             self.membership.on_stall(length, now);
@@ -217,7 +225,7 @@ impl Core {
             Input::RememberGone(time) => self.membership.remember_gone(time, now),
             Input::Forget(peer) => self.membership.forget(&peer, now),
             Input::Relays(relays) => self.membership.set_relays(relays),
-            Input::RelayChanged => self.moved_until = now.mono + RECONNECT.moved_for,
+            Input::RelayChanged => self.old_relay_until = now.mono + RECONNECT.old_relay_timeout,
             Input::AddressGained if self.membership.is_cut_off() => self.restart(now.mono),
             Input::AddressGained => {}
             Input::OwnAddrs(addrs) => self.observed.set_own(addrs),
@@ -239,13 +247,14 @@ impl Core {
     fn on_link_or_sync(&mut self, tag: NetworkTag, event: Event<'_>, now: Now) {
         self.membership.take_in_topic(tag, event, now);
         self.send_digests(&[], now.mono);
-        // The first link begins a surge.
+        // During a handover, the first link starts a surge, which changes the mesh policy.
         if self.policies.iter().any(|(_, policy)| policy.is_in_handover) {
             self.send_policy(now.mono);
         }
     }
 
-    /// An isolated node tries all its peers again, since they may have refused only its old secret.
+    /// Applies a change of the secrets. An isolated node that gains a secret tries all its peers
+    /// again, since they may have refused it only because of its old secret.
     fn follow(&mut self, follow: &Follow, now: Now) {
         let has_entered = self.switch.follow(follow, &mut self.membership, now);
         self.perform_effects(now.mono);
@@ -277,7 +286,7 @@ impl Core {
                 continue;
             };
             match effect {
-                // A lost peer answered, or any peer during isolation.
+                // A lost peer has responded to a dial, or any peer has while this node is isolated.
                 Effect::Join(peer) => self.connect(peer, now),
                 Effect::Forgotten { peer, reason: RemovalReason::ProbeFailed }
                     if self.membership.neighbours().contains(&peer) =>
@@ -391,7 +400,7 @@ impl Core {
             if is_isolated { Connectivity::Isolated } else { Connectivity::Connected };
         self.candidates.observe(connectivity, now);
         self.isolated.observe(is_isolated, now, Duration::ZERO);
-        if is_isolated && now < self.moved_until {
+        if is_isolated && now < self.old_relay_until {
             self.restart(now);
         }
         self.check_for_island(now);
@@ -414,9 +423,9 @@ impl Core {
         }
     }
 
-    /// Nodes that start together may have met only each other. Once the first table has arrived,
-    /// the candidates that it lacks are tried at once, and the join is pending until they are
-    /// listed.
+    /// Checks whether the node has joined only a part of the network, as nodes that start together
+    /// may have met only each other. Once the first table has arrived, the candidates that are not
+    /// in it are tried promptly, and the join stays pending until they are listed.
     fn check_for_island(&mut self, now: Duration) {
         let members = &mut self.membership;
         let n_nodes = members.has_synced().then(|| members.table_size() + 1);
@@ -429,7 +438,7 @@ impl Core {
     /// Restarts all dials after a change of relay or address. Old connections are closed first,
     /// because iroh sends new dials along their paths.
     fn restart(&mut self, now: Duration) {
-        self.moved_until = Duration::ZERO;
+        self.old_relay_until = Duration::ZERO;
         let neighbours = self.membership.neighbours().iter();
         self.outputs.extend(neighbours.map(|peer| Output::Disconnect(*peer)));
         self.restart_search(now);
@@ -455,7 +464,7 @@ impl Core {
             }
             // A peer that has announced itself responds to a probe, which costs less than a join.
             if n_tries > QUICK_ATTEMPTS && self.membership.has_timed_out(&id) {
-                // A small table is dialled in every round.
+                // `dial_known_peers` already dials all peers of a small table in every round.
                 let is_listed = self.membership.entry(&id).is_some();
                 if !is_listed || self.membership.table_size() > MAX_DIALLED {
                     self.membership.redial(addr, DialReason::Isolated, is_brief, now);
@@ -476,7 +485,7 @@ impl Core {
     /// joined.
     fn dial_known_peers(&mut self, now: Duration) {
         let has_links = !self.membership.neighbours().is_empty();
-        let max = if has_links { MAX_DIALLED_AT_FIRST } else { MAX_DIALLED };
+        let max = if has_links { MAX_DIALLED_WITH_OPEN_LINKS } else { MAX_DIALLED };
         let is_settled = self.isolated.n_attempts() > QUICK_ATTEMPTS;
         let mut sample = self.membership.rejoin_order();
         sample.retain(|entry| {
@@ -491,7 +500,8 @@ impl Core {
         sample.extend(others.into_iter().sample(&mut self.rng, max / 2));
         let addrs = sample.into_iter().map(|entry| self.membership.dialable(&entry.announcement));
         let addrs: Vec<_> = addrs.map(|addr| self.membership.search_addr(addr)).collect();
-        // Until the peers are reported, a late response still prevents that.
+        // Use the full timeout until the peers are reported as gone, because a late response still
+        // prevents that report.
         let is_brief = backoff::is_brief(self.isolated.n_attempts())
             && addrs.iter().all(|it| self.membership.is_gone(&it.id));
         if is_brief {
@@ -506,7 +516,7 @@ impl Core {
     fn connect(&mut self, peer: PublicKey, now: Duration) {
         if !self.membership.is_isolated() {
             self.request_neighbour(peer, Priority::High);
-        } else if !self.membership.was_refused_by(&peer) && self.joins.take(JOINS, now) {
+        } else if !self.membership.was_refused_by(&peer) && self.joins.take(JOIN_RATE, now) {
             self.join(peer);
         }
     }

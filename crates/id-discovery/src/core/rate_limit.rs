@@ -17,7 +17,8 @@ pub struct Rate {
 /// never more than one burst ahead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Bucket {
-    /// In nanoseconds, which take half the space of a `Duration`. Each table entry has a bucket.
+    /// The time in nanoseconds. Each table entry has a bucket, and a `u64` takes half the space of
+    /// a `Duration`.
     full_at: u64,
 }
 

@@ -16,14 +16,16 @@ use crate::core::{Bucket, Rate, timings::RECONNECT, with_jitter};
 /// Maximum number of candidates besides the configured ones. Origin: one neighbour is enough, and
 /// 64 dials a minute are no burden even if all candidates are fake.
 const MAX_FOUND: usize = 64;
-/// The rate at which an isolated node joins candidates. Origin: one is enough, and each join costs
-/// up to ten nodes a neighbour; but remembered peers may be gone, and their dials take 10 s.
-const ISOLATED: Rate = Rate { burst: 4, gap: Duration::from_millis(500) };
-/// The rate at which a connected node dials candidates from the configuration or DNS. Origin: six
-/// absent ones are tried in every round, for 1.5 kB/s.
-const NAMED: Rate = Rate { burst: 6, gap: Duration::from_secs(4) };
-/// The rate for other candidates, which strangers may have invented. Origin: two thirds of that.
-const STRANGERS: Rate = Rate { burst: 4, gap: Duration::from_secs(6) };
+/// The rate at which an isolated node joins through candidates. Origin: one join is enough, and
+/// each makes up to ten nodes replace a neighbour. But remembered peers may be gone, and their
+/// dials take 10 s to fail.
+const ISOLATED_JOIN_RATE: Rate = Rate { burst: 4, gap: Duration::from_millis(500) };
+/// The rate at which a connected node dials candidates from the configuration or DNS. Origin: it
+/// allows six absent candidates to be tried in every round, which costs 1.5 kB/s.
+const TRUSTED_DIAL_RATE: Rate = Rate { burst: 6, gap: Duration::from_secs(4) };
+/// The rate at which a connected node dials other candidates, which strangers may have invented.
+/// Origin: it is two thirds of the rate for configured ones.
+const UNTRUSTED_DIAL_RATE: Rate = Rate { burst: 4, gap: Duration::from_secs(6) };
 
 /// The bootstrap source that named a peer, from the most to the least trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,8 +38,8 @@ pub(crate) enum Source {
     Remembered,
     /// The local network.
     Mdns,
-    /// A DHT record. The search has already judged by the record whether the peer is in this
-    /// partition.
+    /// A DHT record. The DHT search has already decided from the record whether the peer is in this
+    /// node's partition.
     Dht,
 }
 
@@ -72,7 +74,7 @@ struct Candidate {
     n_tries: u32,
     /// When to consider it next.
     due: Duration,
-    /// When it sent a leave, unless it was heard or named since.
+    /// When the peer sent a leave, unless the node has heard it or a source has reported it since.
     left_at: Option<Duration>,
 }
 
@@ -91,7 +93,8 @@ impl Candidates {
             known.left_at.take_if(|at| now >= *at + RECONNECT.wait_after_leave);
             // A less trusted source does not override a more trusted one.
             if source <= known.source {
-                // Retry at once at a new address from the operator. Strangers could abuse that.
+                // Retry at once if the configuration or DNS gives a new address. With other
+                // sources, strangers could abuse this to trigger dials.
                 if source <= Source::Dns && known.addr != addr {
                     (known.n_tries, known.due) = (0, known.due.min(now));
                 }
@@ -152,8 +155,8 @@ impl Candidates {
         }
     }
 
-    /// Records the size of the network. With the first table, the candidates are checked against
-    /// it.
+    /// Records the size of the network. When the first table arrives, the candidates become due
+    /// soon, so that the ones that it lacks are dialled.
     pub(crate) fn observe_table(
         &mut self,
         n_nodes: Option<usize>,
@@ -168,7 +171,8 @@ impl Candidates {
         }
     }
 
-    /// Returns whether the node has just joined, and a source may yet lead to more of the network.
+    /// Returns whether the node has just joined, and a bootstrap source may still lead to peers
+    /// that its table lacks.
     pub(crate) fn is_join_pending(
         &mut self,
         is_listed: impl Fn(&PublicKey) -> bool,
@@ -178,7 +182,7 @@ impl Candidates {
             return false;
         };
         let mut wanted = self.peers.iter().filter(|(_, it)| it.is_wanted(self.connectivity));
-        // Without a candidate, another node has found this one first, perhaps by mDNS.
+        // If there is no candidate, another node has found this one first, perhaps by mDNS.
         let source = wanted.clone().map(|(_, it)| it.source).max();
         if now < RECONNECT.mdns_response_time && source.is_none_or(|source| source == Source::Mdns)
         {
@@ -191,7 +195,7 @@ impl Candidates {
 
     /// Lets an isolated node begin with one join instead of a burst.
     pub(crate) fn join_singly(&mut self, now: Duration) {
-        (1..ISOLATED.burst).for_each(|_| _ = self.joins.take(ISOLATED, now));
+        (1..ISOLATED_JOIN_RATE.burst).for_each(|_| _ = self.joins.take(ISOLATED_JOIN_RATE, now));
     }
 
     /// Resets the backoff of all candidates, which makes them due.
@@ -233,9 +237,9 @@ impl Candidates {
                 continue;
             }
             let (bucket, rate) = match (connectivity, candidate.source) {
-                (Connectivity::Isolated, _) => (&mut self.joins, ISOLATED),
-                (_, Source::Configured | Source::Dns) => (&mut self.named, NAMED),
-                _ => (&mut self.strangers, STRANGERS),
+                (Connectivity::Isolated, _) => (&mut self.joins, ISOLATED_JOIN_RATE),
+                (_, Source::Configured | Source::Dns) => (&mut self.named, TRUSTED_DIAL_RATE),
+                _ => (&mut self.strangers, UNTRUSTED_DIAL_RATE),
             };
             if bucket.take(rate, now) {
                 candidate.n_tries = candidate.n_tries.saturating_add(1);
@@ -258,7 +262,8 @@ impl Candidates {
     }
 }
 
-/// Returns how long a node with neighbours waits for news of a candidate before it dials.
+/// Returns how long a connected node waits to hear a candidate by gossip before it dials that
+/// candidate.
 fn gossip_wait(n_nodes: Option<usize>, spread: f64) -> Duration {
     let longest = with_jitter(RECONNECT.gossip_wait, spread);
     n_nodes.map_or(longest, |n| {

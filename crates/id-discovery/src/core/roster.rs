@@ -29,7 +29,7 @@ use id_proto::{
     roster::{BucketDigests, Digest, RecordAction, RecordHash, RosterId, SignedRecord, Summary},
 };
 
-use self::{admissions::Steps, shelf::Shelf, state::State};
+use self::{admissions::RecentChanges, shelf::Shelf, state::State};
 pub(crate) use self::{
     changes::JoinRefusal, closure::Currency, leases::invitation_in, names::with_id,
     reserved::ReservedNames,
@@ -58,9 +58,9 @@ struct Inner {
     digest: Digest,
     state: State,
     shelf: Shelf,
-    /// The Unix times at which an evaluation would give the same records.
+    /// The range of Unix times in which no record has to be dropped or restored.
     stable: Range<u64>,
-    steps: Steps,
+    recent_changes: RecentChanges,
 }
 
 /// The content of the founding record.
@@ -101,8 +101,9 @@ impl Roster {
         Some(Self::evaluate(origin, records, Shelf::default(), |_| true, now))
     }
 
-    /// Applies the retention. Untimely records go to the shelf, unless they have only just arrived:
-    /// a member could otherwise deposit renewals for the future.
+    /// Derives the state from `records`, and applies the retention rules. A record that is not
+    /// valid at `now` moves to the shelf, unless it has only just arrived. A member could otherwise
+    /// submit renewals with future dates, which would take effect later.
     fn evaluate(
         origin: Origin,
         mut records: Records,
@@ -118,15 +119,24 @@ impl Roster {
         };
         while retention::prune(&mut records, &origin, &state, now, &mut shelve) {
             state = State::of(&origin, &records);
-            // Otherwise an invitation has expired with its last user.
+            // Another pass is needed only if an expired invitation has just lost its last user.
             if state.valid.contains(&now) {
                 break;
             }
         }
         let digest = Summary::digest_records(records.keys());
         let stable = state::overlap(&state.valid, &shelf.stable_around(now));
-        let (size, steps) = (size_of_all(&records), Steps::default());
-        Self(Arc::new(Inner { origin, records, size, digest, state, shelf, stable, steps }))
+        let (size, recent_changes) = (size_of_all(&records), RecentChanges::default());
+        Self(Arc::new(Inner {
+            origin,
+            records,
+            size,
+            digest,
+            state,
+            shelf,
+            stable,
+            recent_changes,
+        }))
     }
 
     /// Adds records that are signed for this roster. Returns whether it changed.
@@ -156,7 +166,7 @@ impl Roster {
         let was_held = |hash: &RecordHash| !arrived.contains(hash);
         let new = Self::evaluate(self.0.origin.clone(), records, shelf, was_held, now);
         let old = std::mem::replace(self, new);
-        self.record_step_from(&old);
+        self.record_change_from(&old);
         old.digest() != self.digest()
     }
 
@@ -183,7 +193,8 @@ impl Roster {
         self.0.records.values()
     }
 
-    /// Returns the records that were dropped because of the time. They are saved, but never sent.
+    /// Returns the records that were dropped because they had expired or were dated in the future.
+    /// They are saved, but never sent.
     pub(crate) fn shelved(&self) -> impl Iterator<Item = &SignedRecord> {
         self.0.shelf.records()
     }
@@ -223,7 +234,8 @@ impl Roster {
     }
 
     /// Returns the Unix time at which the lease of an ephemeral member ends, or 0 if the roster has
-    /// dropped its record. Only the form of its announced `name` then shows that it had a lease.
+    /// already dropped its record. In that case, the member is recognised as ephemeral only by the
+    /// id suffix of its announced `name`.
     pub(crate) fn lease_end(&self, node: &PublicKey, name: Option<&str>) -> Option<u64> {
         match self.0.state.members.get(node) {
             Some(member) => member.expires,
@@ -239,8 +251,9 @@ impl Roster {
         self.0.state.joined_at.get(node).copied().or_else(admitted)
     }
 
-    /// Returns the name by which access rules may denote a member: its name, unless it has chosen
-    /// one that reads as another node's id, or that an open invitation holds for another machine.
+    /// Returns the name by which access rules may refer to a member. Returns `None` if the member
+    /// has chosen a name that looks like another node's id, or that an open invitation reserves for
+    /// another machine.
     pub fn unambiguous_name(&self, node: &PublicKey, now: u64) -> Option<&str> {
         let member = self.member(node, now).filter(|_| !self.0.state.is_lookalike(node));
         let held_until = self.0.state.held_names.get(node);
@@ -277,8 +290,9 @@ impl Roster {
         &self.0.state.invitations
     }
 
-    /// Returns the members whose revocation does not count because its author was removed
-    /// concurrently, each with that revocation. Another revocation or an admission resolves it.
+    /// Returns the members whose revocation is void because its author was removed concurrently,
+    /// each with that revocation. An operator resolves the dispute by revoking or admitting the
+    /// member again.
     pub fn disputed(&self) -> &BTreeMap<PublicKey, SignedRecord> {
         &self.0.state.disputed
     }

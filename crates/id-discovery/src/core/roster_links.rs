@@ -1,11 +1,12 @@
 //! Spreads changes of the roster over the gossip links. Sans-IO.
 //!
-//! After each change, a node sends its neighbours a [`RosterUpdate`] with its summary. Admissions
-//! are included, in batches, so a join or a renewal opens no connection. Any other change is
-//! signalled at once, and the neighbour pulls it: secrets travel only in responses.
+//! After each change, a node sends its neighbours a [`RosterUpdate`] with its summary. Admission
+//! records are included, in batches, so a join or a renewal opens no connection. Any other change
+//! is only signalled, without delay, and the neighbour pulls it, because secrets are sent only in
+//! responses to requests.
 //!
-//! A difference that outlasts the batches is repaired by a pull. Neighbours that send no updates
-//! run earlier releases, and get the requests of the [`SyncQueue`] instead.
+//! If a neighbour's roster still differs after the batches, the node pulls from it. Neighbours that
+//! send no updates run earlier releases, and get the requests of the [`SyncQueue`] instead.
 
 #[cfg(test)]
 mod tests;
@@ -27,23 +28,30 @@ use crate::core::{
 
 /// Maximum number of records in an update. Origin: that many of the longest joins fit into a frame.
 pub(crate) const MAX_RECORDS: usize = 14;
-/// Maximum number of records that wait for a link. Origin: ten joins a second for two of the longest
-/// gaps, and half the burst of [`VERIFIED`].
+/// Maximum number of records that are queued for one neighbour. Origin: it holds ten joins a second
+/// for two of the longest gaps between batches, and the resulting updates use half the burst of
+/// [`VERIFICATION_RATE`].
 const MAX_QUEUED: usize = 4 * MAX_RECORDS;
-/// The number of batches that pass at once. Origin: an invitation and its use.
+/// The number of batches that may be sent without a gap. Origin: an invitation and the join that
+/// uses it should not be delayed.
 const BATCH_BURST: u32 = 3;
-const RECORDS_PER_GAP: u32 = 12;
-const MAX_GAPS: u32 = 4;
+/// The gap between batches is `ROSTER_SYNC.batch_gap` for each multiple of this many records in the
+/// roster.
+const RECORDS_PER_BATCH_GAP: u32 = 12;
+/// The largest factor by which the size of the roster extends the gap between batches.
+const MAX_BATCH_GAP_FACTOR: u32 = 4;
 
-/// The rate at which a neighbour's updates are verified. Origin: twice the highest rate of batches.
-const VERIFIED: Rate = Rate { burst: 8, gap: Duration::from_millis(250) };
-/// The number of gaps between batches for which a neighbour may have more records while none
-/// arrive, before they are pulled. Origin: a guess; other links usually bring them.
-const LAG_GAPS: u32 = 2;
-/// Number of former summaries that are recognised. Origin: the changes of a few seconds in a surge.
+/// The rate at which a neighbour's updates are verified. Origin: it is twice the highest rate at
+/// which batches are sent.
+const VERIFICATION_RATE: Rate = Rate { burst: 8, gap: Duration::from_millis(250) };
+/// If a neighbour has more records, and no new record arrives for this many gaps between batches,
+/// the node pulls from it. Origin: a guess; the missing records usually arrive over other links.
+const BATCH_GAPS_BEFORE_PULL: u32 = 2;
+/// The number of this node's earlier summaries that are remembered. Origin: it covers the changes
+/// of a few seconds while many nodes join.
 const MAX_FORMER: usize = 32;
 
-/// A node's roster and keyrings, as told to a neighbour.
+/// A message that reports the state of a node's roster and keyrings to a neighbour.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RosterUpdate {
     pub(crate) kind: UpdateKind,
@@ -54,20 +62,23 @@ pub(crate) struct RosterUpdate {
 }
 
 impl RosterUpdate {
-    /// Returns whether the update may wait for a packet to share.
+    /// Returns whether the update may be delayed, so that it can share a packet with other messages
+    /// to the neighbour.
     pub(crate) fn can_wait(&self) -> bool {
         self.kind != UpdateKind::Partial && !self.records.is_empty()
     }
 }
 
-/// What the receiver of an update should do. Append only.
+/// The action that an update requests from its receiver. The variants are serialized by position,
+/// so new ones must be appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum UpdateKind {
     /// Merge the records. The updates of one batch together hold the whole change.
     Complete,
     /// Pull the change.
     Partial,
-    /// Merge the records, and respond with an update: the sender does not know the receiver's state.
+    /// Merge the records, and respond with an update: the sender does not know the receiver's
+    /// state.
     Greeting,
 }
 
@@ -77,7 +88,8 @@ pub(crate) struct RosterLinks {
     /// The summary and the number of records at the last change.
     own: Option<(Summary, u32)>,
     changed_at: Duration,
-    /// The states before that, the newest first. A neighbour in one of them has nothing new.
+    /// This node's earlier summaries, the newest first. A neighbour that reports one of them has
+    /// nothing new.
     former: VecDeque<Summary>,
     batches: Bucket,
     /// When a difference last caused a pull.
@@ -91,11 +103,13 @@ struct Link {
     greeted_at: Option<Duration>,
     /// Whether the neighbour was on the roster at the last change. Only then does it get records.
     is_listed: bool,
-    /// The next update, and whether it bypasses the batches.
-    owed: Option<UpdateKind>,
+    /// The kind of the update that is waiting to be sent.
+    pending: Option<UpdateKind>,
+    /// Whether that update is sent at once instead of with the next batch.
     is_urgent: bool,
     records: Vec<SignedRecord>,
-    /// The time of the last notice by request, which may be in the future.
+    /// The time for which the last `Sync` notice to this neighbour was scheduled, which may be in
+    /// the future. Only neighbours that send no updates get notices.
     notice_at: Duration,
     verified: Bucket,
     /// The neighbour's last summary.
@@ -113,23 +127,25 @@ struct Difference {
 }
 
 impl Link {
-    fn owe(&mut self, kind: UpdateKind, is_urgent: bool) {
-        self.owed = self.owed.max(Some(kind));
+    fn queue_update(&mut self, kind: UpdateKind, is_urgent: bool) {
+        self.pending = self.pending.max(Some(kind));
         self.is_urgent |= is_urgent;
     }
 
-    /// Returns the kind and the records of each update that the neighbour is owed.
-    fn take_owed(&mut self) -> Vec<(UpdateKind, Vec<Vec<u8>>)> {
+    /// Takes the pending updates for this neighbour, and returns the kind and the records of each.
+    fn take_pending(&mut self) -> Vec<(UpdateKind, Vec<Vec<u8>>)> {
         let is_urgent = std::mem::take(&mut self.is_urgent);
-        let Some(mut kind) = self.owed.take() else { return Vec::new() };
+        let Some(mut kind) = self.pending.take() else { return Vec::new() };
         let records = if self.is_listed { std::mem::take(&mut self.records) } else { Vec::new() };
-        // A neighbour that catches up does not report it, so its last state would be pulled.
+        // A neighbour does not report that it has caught up, so its outdated summary would cause a
+        // needless pull. A greeting makes it respond with its new summary.
         if kind == UpdateKind::Complete && self.difference.is_some() && !records.is_empty() {
             kind = UpdateKind::Greeting;
         }
         let encode = |part: &[SignedRecord]| part.iter().map(|it| it.bytes().to_vec()).collect();
         let mut parts: Vec<Vec<_>> = records.chunks(MAX_RECORDS).map(encode).collect();
-        // A greeting with records may wait for a packet to share, and this one may signal a revocation.
+        // An update with records may be delayed to share a packet. An urgent greeting may signal a
+        // revocation, so it is sent separately, without records.
         parts.extend((is_urgent && kind == UpdateKind::Greeting).then(Vec::new));
         let last = (kind, parts.pop().unwrap_or_default());
         parts.into_iter().map(|it| (UpdateKind::Complete, it)).chain([last]).collect()
@@ -138,14 +154,15 @@ impl Link {
     fn greet(&mut self, now: Duration) {
         if self.greeted_at.is_none() {
             self.greeted_at = Some(now);
-            self.owe(UpdateKind::Greeting, true);
+            self.queue_update(UpdateKind::Greeting, true);
             self.notice_at = now + ROSTER_SYNC.greeting;
         }
     }
 }
 
 impl RosterLinks {
-    /// Records the current neighbours. A network without a keyring has no traffic.
+    /// Records the current neighbours, and greets the new ones. A node with neither roster nor
+    /// keyring sends nothing.
     pub(crate) fn set_neighbours(
         &mut self,
         all: &[PublicKey],
@@ -175,7 +192,7 @@ impl RosterLinks {
         self.links.iter().filter(move |(_, it)| it.reported == Some(summary)).map(|(peer, _)| peer)
     }
 
-    /// Forgets what the neighbours have reported, which may be long ago.
+    /// Forgets the summaries that the neighbours have reported, since they may be outdated.
     pub(crate) fn forget_reports(&mut self) {
         self.links.values_mut().for_each(|it| it.reported = None);
     }
@@ -206,25 +223,26 @@ impl RosterLinks {
             link.greet(now);
             link.difference.take_if(|it| it.summary == own);
             link.is_listed = secrets.is_listed(peer, unix);
-            // A newcomer often has its links before its admission has spread.
+            // A new member often has neighbours before its admission record has reached them.
             let is_new = link.greeted_at.is_some_and(|at| now < at + ROSTER_SYNC.admission);
             match &admissions {
-                None => link.owe(UpdateKind::Partial, true),
+                None => link.queue_update(UpdateKind::Partial, true),
                 Some(_) if is_source && link.reported == Some(own) => {}
-                Some(_) if is_source => link.owe(UpdateKind::Complete, false),
+                Some(_) if is_source => link.queue_update(UpdateKind::Complete, false),
                 Some(new)
                     if (link.is_listed || is_new)
                         && link.records.len() + new.len() <= MAX_QUEUED =>
                 {
                     link.records.extend(new.iter().cloned());
                     if link.is_listed {
-                        link.owe(UpdateKind::Complete, false);
+                        link.queue_update(UpdateKind::Complete, false);
                     }
                 }
-                // A node that is not on the roster has to be authorized for a pull.
+                // The neighbour has to pull instead: either its queue is full, or it is not on the
+                // roster and must be authorized first.
                 Some(_) => {
                     link.records.clear();
-                    link.owe(UpdateKind::Partial, false);
+                    link.queue_update(UpdateKind::Partial, false);
                 }
             }
             if !link.has_updates && !is_source {
@@ -236,10 +254,11 @@ impl RosterLinks {
         }
     }
 
-    /// Sends a neighbour this node's summary, for it to pull. Returns `false` if it needs a request.
+    /// Queues an update that tells a neighbour to pull from this node. Returns `false` if the peer
+    /// is not a neighbour that exchanges updates, and needs a `Sync` notice instead.
     pub(crate) fn notify(&mut self, peer: &PublicKey) -> bool {
         let link = self.links.get_mut(peer).filter(|it| it.has_updates);
-        link.map(|it| it.owe(UpdateKind::Partial, false)).is_some()
+        link.map(|it| it.queue_update(UpdateKind::Partial, false)).is_some()
     }
 
     /// Handles a neighbour's update, and returns whether its records have changed the roster.
@@ -263,19 +282,19 @@ impl RosterLinks {
         link.reported = Some(theirs);
         // The neighbour may have missed this node's greeting.
         if kind == UpdateKind::Greeting || link.greeted_at.is_none() {
-            link.owe(UpdateKind::Complete, true);
+            link.queue_update(UpdateKind::Complete, true);
             link.greeted_at.get_or_insert(now);
         }
         let hashes: Vec<_> = records.iter().map(|it| SignedRecord::hash_of(it)).collect();
         link.records.retain(|it| !hashes.contains(&it.hash()));
         let has_changed = theirs.roster == secrets.summary().roster
             && !records.is_empty()
-            && link.verified.take(VERIFIED, now)
+            && link.verified.take(VERIFICATION_RATE, now)
             && secrets.merge_admissions(&records, unix);
         let own = secrets.summary();
         if theirs == own {
             link.records.clear();
-            link.owed.take_if(|it| *it == UpdateKind::Complete && !link.is_urgent);
+            link.pending.take_if(|it| *it == UpdateKind::Complete && !link.is_urgent);
         }
         let since = link.difference.take().map_or(now, |it| it.since);
         if theirs == own || self.former.contains(&theirs) {
@@ -303,14 +322,14 @@ impl RosterLinks {
     }
 
     fn batch_rate(&self) -> Rate {
-        let gap =
-            ROSTER_SYNC.batch_gap * (self.n_own_records() / RECORDS_PER_GAP).clamp(1, MAX_GAPS);
+        let gap = ROSTER_SYNC.batch_gap
+            * (self.n_own_records() / RECORDS_PER_BATCH_GAP).clamp(1, MAX_BATCH_GAP_FACTOR);
         Rate { burst: BATCH_BURST, gap }
     }
 
     fn update_due(&self, link: &Link) -> Option<Duration> {
         let batch_at = self.batches.next_in(self.batch_rate(), Duration::ZERO);
-        link.owed.map(|_| if link.is_urgent { Duration::ZERO } else { batch_at })
+        link.pending.map(|_| if link.is_urgent { Duration::ZERO } else { batch_at })
     }
 
     fn repair_due(&self, link: &Link) -> Option<Duration> {
@@ -319,10 +338,10 @@ impl RosterLinks {
         let since = difference.since.max(self.repaired_at);
         let quiet_since = difference.updated_at.max(self.changed_at).max(since);
         let due = match difference.n_records > n_own {
-            true => since.max(self.changed_at) + LAG_GAPS * self.batch_rate().gap,
+            true => since.max(self.changed_at) + BATCH_GAPS_BEFORE_PULL * self.batch_rate().gap,
             false => quiet_since + ROSTER_SYNC.quiet,
         };
-        Some(due.min(since + ROSTER_SYNC.max_difference))
+        Some(due.min(since + ROSTER_SYNC.max_pull_delay))
     }
 
     /// Queues a pull if a difference has lasted, and returns the updates to send now.
@@ -345,12 +364,12 @@ impl RosterLinks {
             queue.on_notice(peer, [theirs.summary, summary], now);
             self.repaired_at = now;
         }
-        let is_waiting = |it: &Link| it.owed.is_some() && !it.is_urgent;
+        let is_waiting = |it: &Link| it.pending.is_some() && !it.is_urgent;
         let is_batch =
             self.links.values().any(is_waiting) && self.batches.take(self.batch_rate(), now);
         let mut updates = Vec::new();
         for (peer, link) in self.links.iter_mut().filter(|(_, it)| it.is_urgent || is_batch) {
-            let parts = link.take_owed().into_iter().filter(|_| !secrets.is_revoked(peer));
+            let parts = link.take_pending().into_iter().filter(|_| !secrets.is_revoked(peer));
             let update = |(kind, records)| RosterUpdate { kind, summary, n_records, records };
             updates.extend(parts.map(|it| (*peer, update(it))));
         }

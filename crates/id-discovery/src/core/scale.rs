@@ -1,7 +1,8 @@
 //! The rules that keep a join cheap in a large network, where every broadcast costs all nodes.
 //!
-//! - A joiner chooses its neighbours from the table before it announces itself, and links to named
-//!   watchers stay open. One announcement per join is then enough.
+//! - A joining node chooses its neighbours from the table before it announces itself, and the links
+//!   to the watchers that an announcement lists stay open. One announcement per join is then
+//!   enough.
 //! - Nodes seek fewer neighbours, and sync from a new one only if its digest differs.
 //! - While many nodes join, their announcements travel in batches, and syncs wait for them.
 //!
@@ -14,27 +15,31 @@ use id_proto::iroh_base::PublicKey;
 use super::{Bucket, Rate};
 use crate::core::timings::SURGE;
 
-/// A network with more peers is large. Origin: a guess.
+/// A network with more than this many peers is large. Origin: a guess.
 pub(crate) const LARGE: usize = 16;
-/// The neighbours that a node of a large network seeks. Origin: one more than broadcasts need. Most
-/// peers are full, so a fifth takes several connections.
+/// The number of neighbours that a node of a large network seeks. Origin: it is one more than
+/// broadcasts need. Most peers have a full active view, so finding a fifth neighbour takes several
+/// connections.
 pub(crate) const ENOUGH_NEIGHBOURS: usize = 4;
-/// That time grows by its minimum for this many peers. Origin: among 300, the shortest time alone
-/// costs a sixth more processor time.
+/// The batch time grows by `SURGE.min_batch` for each multiple of this many peers. Origin: among
+/// 300 nodes, always using the minimum costs a sixth more processor time.
 const PEERS_PER_BATCH_TIME: u32 = 32;
 
-/// What the membership needs from the mesh.
+/// The settings that the membership passes to a topic's gossip mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MeshPolicy {
     pub(crate) is_large: bool,
-    /// Whether all nodes enter or leave the topic, so that lost neighbours are not replaced.
+    /// Whether all nodes are entering or leaving the topic. Lost neighbours are not replaced during
+    /// that time.
     pub(crate) is_in_handover: bool,
-    /// How long newcomers' announcements may wait for a packet to share. Zero outside a surge.
+    /// How long newcomers' announcements may be delayed, so that they can share a packet with other
+    /// messages. Zero outside a surge of joins.
     pub(crate) batch_time: Duration,
-    /// Whether all peers announce themselves in a new topic, so that the announcements of listed peers
-    /// may wait too.
+    /// Whether all peers announce themselves in a new topic, so that the announcements of listed
+    /// peers may wait too.
     pub(crate) is_filling: bool,
-    /// The neighbours whose links an announcement names. Closing one costs a broadcast.
+    /// The neighbours that this node's announcement lists as watchers, or whose announcements list
+    /// this node. Closing such a link requires a new announcement.
     pub(crate) pinned: Vec<PublicKey>,
 }
 
@@ -49,18 +54,21 @@ impl MeshPolicy {
     }
 }
 
-/// Most hops of a long batch time end early, with a ping.
+/// Returns how long a batched broadcast may take to spread. Twice a long batch time is enough,
+/// because at most hops the batch is sent early, together with a ping.
 fn spread_time(batch_time: Duration) -> Duration {
     SURGE.join.max(batch_time * 2)
 }
 
-/// Returns the batch time among `n_peers`. A broadcast costs each of them, so more wait longer.
+/// Returns the batch time in a network of `n_peers`. Every peer has to handle each broadcast, so
+/// batches wait longer in a larger network.
 fn batch_time(n_peers: usize) -> Duration {
     (SURGE.min_batch * (n_peers as u32 / PEERS_PER_BATCH_TIME))
         .clamp(SURGE.min_batch, SURGE.max_batch)
 }
 
-/// Detects that peers join so often that their announcements would share batches.
+/// A detector of *surges*: periods in which peers join so often that their announcements can be
+/// batched.
 #[derive(Debug, Default)]
 pub(crate) struct Surge {
     arrivals: Bucket,
@@ -81,7 +89,7 @@ impl Surge {
         self.until = self.until.max(now + SURGE.join);
     }
 
-    /// Assumes a surge until the announcements of `n_peers` that are made `at` this time have spread.
+    /// Assumes a surge until the announcements that `n_peers` make at the time `at` have spread.
     pub(crate) fn expect(&mut self, n_peers: usize, at: Duration) {
         self.until = self.until.max(at + spread_time(batch_time(n_peers)));
     }

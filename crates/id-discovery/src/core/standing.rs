@@ -14,7 +14,8 @@ use super::{
 /// How long after its start a node without peers counts as joining. Origin: a lookup in the DHT and
 /// a dial through a relay usually end by then.
 const SEARCH_TIME: Duration = Duration::from_secs(15);
-/// The same if only mDNS can find a peer. Origin: the first query is repeated after a second.
+/// How long a node counts as joining if only mDNS can find a peer. Origin: it covers the repetition
+/// of the first query, which is sent after a second.
 const LOCAL_SEARCH_TIME: Duration = Duration::from_secs(2);
 
 const REJOIN: &str =
@@ -39,7 +40,8 @@ impl Channels {
     }
 }
 
-/// A view of the whole table, and the state of its node.
+/// The inputs from which a node's standing is computed: a view of the whole table, and the node's
+/// own state.
 #[derive(Clone, Copy)]
 pub(crate) struct Listing<'a> {
     pub(crate) view: &'a View,
@@ -61,10 +63,11 @@ impl Listing<'_> {
             .unwrap_or_else(|| connected(view, self.secrets, now))
     }
 
-    /// Returns the standing, unless the table is complete.
+    /// Returns the standing if it means that the table may be incomplete.
     pub(crate) fn doubt(self) -> Option<Standing> {
         let joining = || self.pending_work().map(|it| StandingState::Joining.because(it));
-        // The standing of an unlisted node hides its pending work.
+        // An unlisted node's standing does not show that it is still joining, so check that
+        // separately.
         self.standing().into_doubt(self.view.isolated).or_else(joining)
     }
 
@@ -99,7 +102,8 @@ impl Listing<'_> {
 fn off_roster(view: &View, roster: &Roster, secrets: &Secrets, now: u64) -> Option<Standing> {
     use StandingState::{Expired, Revoked, Unlisted};
     let me = &view.own.node_id;
-    // Members that were expelled together still list each other.
+    // Members that were expelled together still list each other, so only a permanent member in the
+    // table shows that this node is still accepted.
     let is_permanent = |id| roster.member(&id, now).is_some_and(|it| it.expires.is_none());
     let is_expelled =
         secrets.is_refused() && !view.entries.iter().any(|it| is_permanent(it.node_id()));

@@ -1,7 +1,8 @@
 //! Schedules the `Sync` requests that spread a roster and its keyring. Sans-IO.
 //!
-//! A node pulls from a peer that has told it of another state, by an
-//! [update](super::roster_links) or by a notice. Notices are for the peers that get no updates.
+//! A node pulls from a peer that has reported a different summary, in an
+//! [update](super::roster_links) or in a notice. A notice is a `Sync` request that only carries the
+//! summary, and is sent to the peers that get no updates.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +16,8 @@ use id_proto::{
 
 use crate::core::{make_room, timings::ROSTER_SYNC, with_jitter};
 
-/// Maximum number of queued requests and of remembered peers. Origin: a node's gossip connections.
+/// Maximum number of queued requests and of remembered peers. Origin: it covers the peers to which
+/// a node has gossip connections.
 const MAX_PEERS: usize = 256;
 /// The number of attempts at a request. Origin: a guess.
 const MAX_ATTEMPTS: u8 = 3;
@@ -55,10 +57,11 @@ pub(crate) struct SyncQueue {
     /// The requests, and when each is due.
     jobs: BTreeMap<(SyncKind, PublicKey), (Duration, SyncJob)>,
     next_pull: Duration,
-    /// The peers with a queued pull in flight. Their next one waits for it.
+    /// The peers to which a pull from this queue is in flight. The next pull from the same peer
+    /// waits until it ends.
     pulling: BTreeSet<PublicKey>,
-    /// The time of the last pull from each peer, and the summaries that still differed after it: the
-    /// peer's and ours. Pulling again is pointless until one of them changes.
+    /// The time of the last pull from each peer, and the summaries that still differed after it:
+    /// the peer's and ours. Pulling again is pointless until one of them changes.
     differences: BTreeMap<PublicKey, (Duration, [Summary; 2])>,
     repair_at: Option<Duration>,
 }
@@ -77,7 +80,8 @@ impl SyncQueue {
         self.push(SyncJob::new(peer, SyncKind::Notice), at.min(queued));
     }
 
-    /// Drops the queued requests to a peer that has turned out to exchange updates.
+    /// Drops the queued requests to a peer that has turned out to exchange updates, except a pull
+    /// that its notice has caused.
     pub(crate) fn cancel(&mut self, peer: &PublicKey) {
         self.jobs.retain(|(_, of), (_, job)| of != peer || job.noticed.is_some());
     }
@@ -107,7 +111,7 @@ impl SyncQueue {
         self.differences.insert(job.peer.id, (now, [theirs, own]));
     }
 
-    /// Allows pulls again that have left a difference.
+    /// Forgets which pulls have left the summaries different, so that they may be repeated.
     pub(crate) fn forget_differences(&mut self) {
         self.differences.clear();
     }

@@ -1,9 +1,10 @@
 //! The timings of the core's protocols, one struct for each.
 //!
-//! They are the same on all nodes, and no setting changes them. Two other groups are settings: all timers
-//! of failure detection derive from the [`FailureTimeout`](super::failure_detector::FailureTimeout), and
-//! those of announcements from the [`MembershipConfig`](super::membership::MembershipConfig). Rate limits
-//! and retention periods stand beside the state that they bound.
+//! They are the same on all nodes, and no setting changes them. Two other groups of timers are
+//! configurable: those of failure detection derive from the
+//! [`FailureTimeout`](super::failure_detector::FailureTimeout), and those of announcements from the
+//! [`MembershipConfig`](super::membership::MembershipConfig). Rate limits and retention periods are
+//! defined next to the state that they bound.
 
 use std::time::Duration;
 
@@ -11,10 +12,11 @@ use std::time::Duration;
 /// peers.
 #[derive(Debug)]
 pub(crate) struct ReconnectTimings {
-    /// The first delay of a retry. Origin: covers a node that starts just before its bootstrap
-    /// peer.
+    /// The delay before the first retry. Origin: it covers a node that starts just before its
+    /// bootstrap peer.
     pub(crate) first_backoff: Duration,
-    /// The longest delay of a retry. Origin: with maximum jitter, the default announce interval.
+    /// The longest delay before a retry. Origin: with maximum jitter, it equals the default
+    /// announce interval.
     pub(crate) max_backoff: Duration,
     /// An isolated node's first delay before it retries a candidate. Origin: a node may be found
     /// just before it accepts connections.
@@ -28,44 +30,48 @@ pub(crate) struct ReconnectTimings {
     /// How long a connected node waits to hear a candidate by gossip before it dials. Origin: a
     /// join and a sync take a second or two.
     pub(crate) gossip_wait: Duration,
-    /// The minimum of that delay once the node has a table, and the random extra per node. Origin:
-    /// all nodes together then dial a newcomer ten times a second until it is heard.
+    /// Once the node has a table, the minimum of `gossip_wait`, and also the maximum random delay
+    /// that is added for each node. Origin: all nodes together then dial a newcomer ten times a
+    /// second until they hear it.
     pub(crate) gossip_wait_per_node: Duration,
-    /// When the responses to the first mDNS query have arrived. Origin: RFC 6762 delays each by up
-    /// to 120 ms.
+    /// The time after the start by which the responses to the first mDNS query have arrived.
+    /// Origin: RFC 6762 delays each response by up to 120 ms.
     pub(crate) mdns_response_time: Duration,
-    /// How long after the first table a join waits for candidates that may be dead. Origin: a dial,
-    /// a link and a table take six round trips.
+    /// How long a join stays pending after the first table has arrived, while it waits for
+    /// candidates that may be dead. Origin: dialling a candidate, linking to it and fetching its
+    /// table take six round trips.
     pub(crate) join_grace: Duration,
-    /// The delay before a configured peer is dialled after its leave. Origin: a restart takes as
-    /// long, and the peer's closing endpoint would wait for the dial.
+    /// The delay before a configured peer is dialled after its leave. Origin: a restart takes about
+    /// as long, and an earlier dial would delay the shutdown of the peer's endpoint.
     pub(crate) wait_after_leave: Duration,
-    /// How long a peer that has refused this node is skipped after the quick attempts, in which a
-    /// member would have received a new secret. Origin: a refusal costs both ends two handshakes,
-    /// with the request for the keyring.
+    /// How long an isolated node skips a peer that has refused it. This applies only after the
+    /// quick attempts, during which a member would have received a new secret. Origin: each refusal
+    /// costs both ends two handshakes, including the one for the keyring request.
     pub(crate) refused_for: Duration,
-    /// The longest gap between two rounds of brief dials. Origin: the longest pause in the packets
-    /// of full ones, so a peer that returns is found as soon.
+    /// The longest gap between two rounds of brief dials. Origin: it equals the longest pause
+    /// between the packets of full dials, so brief dials find a returning peer just as quickly.
     pub(crate) max_brief_gap: Duration,
     /// How long after a relay change connections may still lead through the old relay. Origin: QUIC
     /// closes them after 30 s of silence.
-    pub(crate) moved_for: Duration,
-    /// The longest time between two rounds of the search for neighbours in a private network, where
-    /// it ends by itself. Origin: a reachable peer has responded by then.
+    pub(crate) old_relay_timeout: Duration,
+    /// The longest time between two rounds of the search for neighbours in a private network. That
+    /// search ends by itself, so it needs no long backoff. Origin: a reachable peer has responded
+    /// by then.
     pub(crate) search_round: Duration,
-    /// When that search tries a peer again, since a firewall may have opened. Origin: a guess.
+    /// The time after which the search for neighbours tries a peer again, since a firewall may have
+    /// opened. Origin: a guess.
     pub(crate) search_retry: Duration,
     /// How long a lost peer is redialled. Origin: a guess; a machine that was off for a month is
     /// set up anew.
     pub(crate) lost_for: Duration,
-    /// Minimum gap between two redials by this node; a quarter of it after a recent loss. Origin: a
-    /// dial of a dead peer takes as long.
+    /// The minimum gap between any two redials by this node. After a recent loss, a quarter of it
+    /// applies. Origin: a dial of a dead peer takes this long to time out.
     pub(crate) redial_gap: Duration,
-    /// The shortest interval between two redials of one peer. Origin: with jitter and a merge,
-    /// lists are right in 45 s.
+    /// The shortest interval between two redials of one peer. Origin: including the jitter and the
+    /// time for partitions to merge, all tables are then correct within 45 s after a fault.
     pub(crate) redial_interval: Duration,
-    /// How long the overlay's dial of a peer replaces the healer's. Origin: more than its longest
-    /// pause.
+    /// How long the partition healer postpones its redial of a lost peer after the overlay has
+    /// dialled that peer. Origin: it exceeds the longest pause between the overlay's dials.
     pub(crate) taken_over_for: Duration,
     /// How long after a loss dials are more frequent. Origin: most outages end by then.
     pub(crate) recent_loss: Duration,
@@ -84,7 +90,7 @@ pub(crate) const RECONNECT: ReconnectTimings = ReconnectTimings {
     wait_after_leave: Duration::from_secs(2),
     refused_for: Duration::from_secs(60),
     max_brief_gap: Duration::from_secs(22),
-    moved_for: Duration::from_secs(30),
+    old_relay_timeout: Duration::from_secs(30),
     search_round: Duration::from_secs(3),
     search_retry: Duration::from_secs(30 * 60),
     lost_for: Duration::from_secs(30 * 24 * 3600),
@@ -97,16 +103,18 @@ pub(crate) const RECONNECT: ReconnectTimings = ReconnectTimings {
 /// How long announcements and syncs wait while many nodes join a [large network](super::scale).
 #[derive(Debug)]
 pub(crate) struct SurgeTimings {
-    /// The shortest time for which a batch waits for a packet to share. Origin: a poll of the
-    /// links.
+    /// The shortest batch time: how long a batch may be delayed so that it can share a packet with
+    /// other messages. Origin: it equals the default interval at which the links are polled.
     pub(crate) min_batch: Duration,
-    /// The longest such time. Origin: about the gap between the pings of a slow link.
+    /// The longest batch time. Origin: pings on a slow link are about this far apart, and a batch
+    /// can be sent with one.
     pub(crate) max_batch: Duration,
-    /// How long a join may take to get its links, or its announcement to spread. Origin: five short
-    /// batches, or the ten round trips between continents of a random walk and a handshake.
+    /// How long a joining node may take to get its links, or its announcement may take to spread.
+    /// Origin: it covers five hops with the shortest batch time, or the ten intercontinental round
+    /// trips of a random walk and a handshake.
     pub(crate) join: Duration,
-    /// The longest that a surge delays a sync. Origin: a third of the time in which lists must be
-    /// right.
+    /// The longest time for which a surge delays a sync. Origin: it is a third of the 45 s within
+    /// which all tables must be correct.
     pub(crate) sync_gap: Duration,
 }
 
@@ -117,33 +125,37 @@ pub(crate) const SURGE: SurgeTimings = SurgeTimings {
     sync_gap: Duration::from_secs(15),
 };
 
-/// The steps of a change of the secret, and of a restart of all nodes.
+/// The timings of a handover, in which all nodes enter a topic together after a change of the
+/// secret or a restart of the whole network.
 #[derive(Debug)]
 pub(crate) struct HandoverTimings {
-    /// How long a node waits for its neighbours to enter a new topic. Origin: a guess; a pull, a
-    /// save and a dial on a busy machine.
+    /// How long a node of a large network waits for its neighbours to enter a new topic, before it
+    /// requests links there. Origin: a guess; it allows a busy machine to pull the keyring, save it
+    /// and dial.
     pub(crate) link: Duration,
-    /// When all nodes enter a topic, the delay from the third link to the announcement. A node with
-    /// fewer may be in an island, and waits for up to [`SurgeTimings::join`]. Origin: a pull and a
-    /// dial within a continent.
+    /// When all nodes enter a topic, the delay between a node's third link and its announcement. A
+    /// node with fewer links may be in a small disconnected group, and waits for up to
+    /// [`SurgeTimings::join`]. Origin: it allows for a pull and a dial within one continent.
     pub(crate) announce_delay: Duration,
-    /// How long further peers are expected after the last one has entered a topic. Origin: a guess;
-    /// twice [`Self::link`].
+    /// How long a node expects further peers in a topic after the latest one has entered it.
+    /// Origin: a guess; it is twice [`Self::link`].
     pub(crate) fill: Duration,
-    /// How long a topic is kept after all peers have followed, in all releases. Origin: they need
-    /// this node's announcement in the new topic, with a lost packet.
+    /// How long the topic of a removed secret is kept after all peers have moved to a newer one.
+    /// All releases use this value. Origin: the peers must first receive this node's announcement
+    /// in the new topic, even if a packet is lost.
     pub(crate) linger: Duration,
     /// How long a removed secret is served, unless its topic is confined. Origin: a keyring spreads
     /// within seconds, and the operator has confirmed before that all members have the new secret.
     pub(crate) removed_for: Duration,
-    /// How long a confined topic is kept for members that lag. They still serve the revoked node,
-    /// so they are cut off in the end. Origin: a guess; far longer than a starved machine needs for
-    /// a pull.
+    /// How long a confined topic is kept for members that have not received the new secret. Those
+    /// members still serve the revoked node, so they must eventually be cut off. Origin: a guess;
+    /// it is far longer than an overloaded machine needs for a pull.
     pub(crate) confined_for: Duration,
-    /// The interval of reviews while there are several topics. Origin: a review reads the table.
+    /// The interval at which a node in several topics checks for missing links and for topics to
+    /// leave. Origin: each check reads the whole table, so it does not run on every input.
     pub(crate) review_interval: Duration,
-    /// Time after which the node completes an exclusion whose caller has not. Origin: `id-cli
-    /// secret exclude` waits 20 s for the other nodes.
+    /// The time after which the node completes an exclusion itself if the caller has not. Origin:
+    /// it exceeds the 20 s for which `id-cli secret exclude` waits for the other nodes.
     pub(crate) finish_after: Duration,
 }
 
@@ -161,50 +173,57 @@ pub(crate) const HANDOVER: HandoverTimings = HandoverTimings {
 /// When the records of a roster and the keyrings are pushed and pulled.
 #[derive(Debug)]
 pub(crate) struct RosterSyncTimings {
-    /// The gap between two batches of admissions, which grows up to fourfold with the roster.
-    /// Origin: about the batches of the announcements in a surge. Each costs a packet on every
-    /// link.
+    /// The gap between two batches of admissions, which grows up to fourfold with the size of the
+    /// roster. Origin: it is close to the batch time of announcements in a surge. Each batch costs
+    /// a packet on every link.
     pub(crate) batch_gap: Duration,
-    /// How long a neighbour may wait for its own admission to arrive, before it counts as not being
-    /// on the roster. Origin: five hops with the longest gap, and as long a wait for a packet.
+    /// How long a node waits for a new neighbour's admission record, before it treats the neighbour
+    /// as not on the roster. Origin: it covers five hops, each with the longest gap between batches
+    /// and an equally long wait to share a packet.
     pub(crate) admission: Duration,
-    /// How long a new neighbour may take to send an update. Origin: a satellite round trip.
+    /// How long a new neighbour may take to send its first update, before it is treated as an
+    /// earlier release. Origin: it covers a round trip over a satellite link.
     pub(crate) greeting: Duration,
-    /// The gap between notices of admissions to an earlier release. Origin: each takes two
-    /// connections.
+    /// The gap between two notices of admissions to a neighbour that runs an earlier release.
+    /// Origin: each notice causes two connections, one for itself and one for the neighbour's pull.
     pub(crate) notice_gap: Duration,
     /// The time without a change after which a neighbour's differing roster is pulled. Origin: a
     /// neighbour that lags has caught up by then.
     pub(crate) quiet: Duration,
-    /// The latest time of that pull while changes keep arriving. Origin: half of the minute within
-    /// which a node recovers.
-    pub(crate) max_difference: Duration,
-    /// Time for which a pull delays the next, which it probably makes redundant. Origin: a
-    /// handshake and a request between continents.
+    /// The longest delay of the pull of a differing roster while changes keep arriving. Origin: a
+    /// node should recover within a minute, and this is half of that.
+    pub(crate) max_pull_delay: Duration,
+    /// How long a pull in flight delays the next pull, which it will probably make redundant.
+    /// Origin: it covers a handshake and a request between continents.
     pub(crate) pull_gap: Duration,
-    /// The delay before a failed request is repeated. Origin: the rate limit of listings.
+    /// The delay before a failed request is repeated. Origin: the peer's rate limit for listing
+    /// requests allows another one after this time.
     pub(crate) retry_delay: Duration,
-    /// Interval of pulls from a random peer, which repair lost notices and bridge neighbours of
-    /// earlier releases. Origin: a connection with a full set of digests costs 12 B/s.
+    /// The interval between pulls from a random peer. They make up for lost notices, and carry
+    /// changes past neighbours that run earlier releases. Origin: at this interval, a connection
+    /// with a full set of digests costs 12 B/s on average.
     pub(crate) repair_interval: Duration,
-    /// The jitter of a request for a newer keyring, for each peer. Origin: a peer serves hundreds a
-    /// second.
+    /// The maximum random delay of a request for a newer keyring grows by this much for each peer
+    /// in the table. Origin: a peer can serve hundreds of requests a second.
     pub(crate) jitter_per_peer: Duration,
     /// The maximum of that jitter. Origin: a guess.
     pub(crate) max_jitter: Duration,
     /// The first backoff after such a request has failed. Origin: a guess.
     pub(crate) min_backoff: Duration,
-    /// The longest such backoff. Origin: the minute within which a node recovers.
+    /// The longest backoff of requests for a newer keyring. Origin: a node should recover within a
+    /// minute.
     pub(crate) max_backoff: Duration,
     /// Delay before the first poll of previously known peers. Origin: by then a node has connected
     /// if its network still exists.
     pub(crate) first_poll: Duration,
-    /// How long a node of a large network expects a newer keyring from its neighbours, before it
-    /// asks a peer that announces it. All would ask the first. Origin: a guess; ten slow hops.
-    pub(crate) neighbours_first: Duration,
-    /// Interval of the pulls of a node that needs a sponsor, or of an operator that has yet to see
-    /// its roster at another member. Origin: half of the minute within which a node recovers.
-    pub(crate) unsure_interval: Duration,
+    /// How long a node of a large network waits for its neighbours to report a newer keyring,
+    /// before it requests the keyring from a peer that announces it. Otherwise all nodes would
+    /// query the first such peer. Origin: a guess; it covers ten slow hops.
+    pub(crate) neighbour_keyring_wait: Duration,
+    /// The interval between the pulls of a node that needs a sponsor or has lost its roster, and of
+    /// an operator whose roster has not yet matched another member's. Origin: a node should recover
+    /// within a minute, and this is half of that.
+    pub(crate) recovery_pull_interval: Duration,
 }
 
 pub(crate) const ROSTER_SYNC: RosterSyncTimings = RosterSyncTimings {
@@ -213,7 +232,7 @@ pub(crate) const ROSTER_SYNC: RosterSyncTimings = RosterSyncTimings {
     greeting: Duration::from_secs(1),
     notice_gap: Duration::from_secs(2),
     quiet: Duration::from_secs(4),
-    max_difference: Duration::from_secs(30),
+    max_pull_delay: Duration::from_secs(30),
     pull_gap: Duration::from_millis(400),
     retry_delay: Duration::from_secs(1),
     repair_interval: Duration::from_secs(600),
@@ -222,6 +241,6 @@ pub(crate) const ROSTER_SYNC: RosterSyncTimings = RosterSyncTimings {
     min_backoff: Duration::from_millis(500),
     max_backoff: Duration::from_secs(60),
     first_poll: Duration::from_secs(1),
-    neighbours_first: Duration::from_secs(5),
-    unsure_interval: Duration::from_secs(30),
+    neighbour_keyring_wait: Duration::from_secs(5),
+    recovery_pull_interval: Duration::from_secs(30),
 };

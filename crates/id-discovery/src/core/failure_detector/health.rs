@@ -4,35 +4,43 @@ use std::time::Duration;
 
 use super::{FailureTimeout, estimates::MAX_SLOWDOWN};
 
-/// The longest hold after a local fault, in steps. Origin: after an outage of a relay, its clients
-/// reconnect up to 10.3 s apart.
+/// The longest hold after a local fault, in steps of the failure timeout. During a hold, the node
+/// suspects and removes no peer. Origin: after an outage of a relay, its clients reconnect up to
+/// 10.3 s apart.
 const MAX_HOLD_STEPS: u32 = 15;
-/// A hold lasts this multiple of the local fault.
+/// The ratio of a hold's length to the length of the local fault that caused it.
 const HOLD_FACTOR: u32 = 2;
-/// The longest that a lasting overload postpones work at a time, in steps.
+/// The longest time for which a lasting overload postpones work without a break, in steps.
 const MAX_OVERLOAD_STEPS: u32 = 2 * MAX_HOLD_STEPS;
-/// Stalls within this many steps of each other indicate overload. Origin: the failure timeout.
+/// Two stalls within this many steps of each other indicate overload. Origin: five steps equal the
+/// default failure timeout.
 const REPEATED_STALL_STEPS: u32 = 5;
-/// The number of polls in the moving average of the lag. One poll adds at most a load of 1.
+/// The number of polls in the moving average of the lag. A single late poll raises the load by at
+/// most 1.
 const LAG_SAMPLES: f64 = 8.0;
-/// The slowdown from which optional dials are rationed. Origin: 30 % loss; at 50 %, a handshake
-/// costs several times its usual 8 kB, and most fail.
-const HEAVY_LOSS: f64 = 2.0;
-/// The gap between optional dials under heavy loss. Origin: a guess; a few hundred bytes a second.
+/// The slowdown at which optional dials are rate limited. A load this high also indicates overload.
+/// Origin: it corresponds to 30 % packet loss. At 50 % loss, a handshake costs several times its
+/// usual 8 kB, and most handshakes fail.
+const HEAVY_SLOWDOWN: f64 = 2.0;
+/// The interval between optional dials under heavy packet loss. Origin: a guess; the dials then
+/// cost a few hundred bytes a second.
 const OPTIONAL_DIAL_GAP: Duration = Duration::from_secs(120);
 
-/// How often a broadcast waits for a processor, which must fit into one step. Origin: two waits at
-/// each level of Plumtree's tree among hundreds of nodes.
+/// The number of times that a broadcast waits for a processor on its way through the network. All
+/// these waits together must fit into one step. Origin: it waits twice at each level of Plumtree's
+/// tree, in a network of hundreds of nodes.
 const WAITS_PER_STEP: f64 = 25.0;
-/// The load from which a node lags. Origin: a single pause raises it to about 1.
-const LAGGING: f64 = 1.25;
+/// The load at which a node is considered to be lagging. Origin: a single pause raises the load to
+/// about 1, and must stay below this threshold.
+const LAGGING_LOAD: f64 = 1.25;
 
 #[derive(Debug)]
 pub(crate) struct LocalHealth {
     /// When the current isolation began.
     isolated_since: Option<Duration>,
-    /// The end of the hold after a stall, and of that after an isolation.
+    /// The end of the hold after a stall.
     held_until: Duration,
+    /// The end of the hold after an isolation.
     outage_until: Duration,
     /// The end of the last stall.
     stalled_at: Option<Duration>,
@@ -41,7 +49,8 @@ pub(crate) struct LocalHealth {
     slowdown: f64,
     /// The moving average of how late polls are, in steps.
     lag: f64,
-    /// The time that a request may take on most links, probably because of this node's uplink.
+    /// The median of the links' request timeouts. A delay on most links is probably caused by this
+    /// node's own uplink.
     pub(crate) delay: Duration,
     /// Under heavy loss, when the next optional dial may start.
     optional_dial_at: Option<Duration>,
@@ -65,8 +74,9 @@ impl Default for LocalHealth {
 }
 
 impl LocalHealth {
-    /// Returns until when the node suspects and removes no peer. After a local fault its knowledge
-    /// is out of date, and peers that shared the fault may still be recovering.
+    /// Returns the end of the hold, during which the node suspects and removes no peer. After a
+    /// local fault the node's knowledge is out of date, and peers that shared the fault may still
+    /// be recovering.
     pub(crate) fn held_until(&self) -> Duration {
         self.held_until.max(self.outage_until)
     }
@@ -76,19 +86,21 @@ impl LocalHealth {
         self.isolated_since.is_none() && now >= self.held_until()
     }
 
-    /// Returns the factor by which packet loss on most links, or a busy processor, extends all timeouts.
+    /// Returns the factor by which packet loss on most links, or a busy processor, extends all
+    /// timeouts.
     pub(crate) fn slowdown(&self) -> f64 {
         self.slowdown.max(self.load())
     }
 
-    /// Returns the part of [`Self::slowdown`] that is due to a busy processor. Periodic work slows down by it.
+    /// Returns the part of [`Self::slowdown`] that is due to a busy processor. Periodic work slows
+    /// down by it.
     pub(crate) fn load(&self) -> f64 {
         (self.lag * WAITS_PER_STEP).clamp(1.0, MAX_SLOWDOWN)
     }
 
     /// Returns whether polls have been late for longer than a single pause explains.
     pub(crate) fn is_lagging(&self) -> bool {
-        self.load() >= LAGGING
+        self.load() >= LAGGING_LOAD
     }
 
     /// Returns from when the node may dial for verification or anti-entropy.
@@ -96,8 +108,9 @@ impl LocalHealth {
         self.optional_dial_at.unwrap_or_default().max(self.overloaded_until)
     }
 
-    /// Returns until when the node starts no challenge, redial or optional dial. Its doubts probably
-    /// come from its own backlog, which that work would lengthen.
+    /// Returns the time before which the node starts no challenge, redial or optional dial. An
+    /// overloaded node probably misses responses because of its own backlog, and this work would
+    /// lengthen the backlog.
     pub(crate) fn overloaded_until(&self) -> Duration {
         self.overloaded_until
     }
@@ -112,18 +125,20 @@ impl LocalHealth {
     }
 
     /// Records how late a poll is. Every node of a large network handles the same broadcasts, so
-    /// the others probably lag as much. A single pause has no effect.
+    /// the other nodes probably lag as much as this one. A single pause has no effect.
     pub(super) fn on_lag(&mut self, late: Duration, timeout: FailureTimeout, now: Duration) {
-        // The resolution of some systems' timers would count as lag in shorter steps.
+        // Use at least the default step. With a shorter one, the coarse timers of some systems
+        // would be mistaken for lag.
         let step = timeout.max(FailureTimeout::default()).step();
         self.lag += (late.div_duration_f64(step).min(LAG_SAMPLES / WAITS_PER_STEP) - self.lag)
             / LAG_SAMPLES;
-        if self.lag * WAITS_PER_STEP >= HEAVY_LOSS {
+        if self.lag * WAITS_PER_STEP >= HEAVY_SLOWDOWN {
             self.on_overload(timeout.silence(), timeout, now);
         }
     }
 
-    /// Postpones work by `span`. A lasting overload still leaves it one step after every two holds.
+    /// Postpones work by `span`. If the overload lasts, work is still allowed for one step after
+    /// every `MAX_OVERLOAD_STEPS` steps.
     fn on_overload(&mut self, span: Duration, timeout: FailureTimeout, now: Duration) {
         if now > self.overloaded_until + timeout.step() {
             self.overloaded_since = now;
@@ -139,7 +154,7 @@ impl LocalHealth {
     pub(super) fn set_slowdown(&mut self, slowdown: f64, now: Duration) {
         self.slowdown = slowdown;
         let at = self.optional_dial_at.unwrap_or(now + OPTIONAL_DIAL_GAP);
-        self.optional_dial_at = (slowdown >= HEAVY_LOSS).then_some(at);
+        self.optional_dial_at = (slowdown >= HEAVY_SLOWDOWN).then_some(at);
     }
 
     /// Records an isolation that has just ended.
@@ -147,7 +162,7 @@ impl LocalHealth {
         self.outage_until = self.outage_until.max(now + hold(length, timeout));
     }
 
-    /// Ends the hold after an isolation by `at`.
+    /// Shortens the hold after an isolation, so that it ends no later than `at`.
     pub(super) fn end_outage_by(&mut self, at: Duration) {
         self.outage_until = self.outage_until.min(at);
     }
@@ -162,7 +177,7 @@ impl LocalHealth {
     }
 }
 
-/// Returns how long a node holds after a local fault of this `length`.
+/// Returns the length of the hold after a local fault of this `length`.
 fn hold(length: Duration, timeout: FailureTimeout) -> Duration {
     (length * HOLD_FACTOR).min(timeout.step() * MAX_HOLD_STEPS)
 }

@@ -1,5 +1,5 @@
-//! What lets a node become a member again by itself: after its lease has lapsed, its invitation was
-//! replaced, or its roster was lost.
+//! The state with which a node becomes a member again by itself, after its lease has expired, its
+//! invitation was replaced, or its roster was lost.
 
 use id_proto::{
     iroh_base::{PublicKey, SecretKey},
@@ -9,23 +9,25 @@ use id_proto::{
 use super::Secrets;
 use crate::core::roster::{InviteState, Roster, invitation_in};
 
-/// Maximum number of joins that a node presents to one member. Origin: its latest invitation, and the
-/// one before it.
+/// Maximum number of join records that a node presents to one member. Origin: a node tries its
+/// latest invitation and the one before it.
 const MAX_APPLICATIONS: usize = 2;
 
-/// A node's claim to a place on a roster. It holds no secret: a voucher is bound to the node's id.
+/// The join records with which a node can apply for membership in a roster. They contain no secret:
+/// each voucher is bound to this node's id, so no other node can use it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Admission {
     pub(crate) roster: RosterId,
     pub(crate) topic: String,
-    /// A join by the reusable invitation that the node has used last.
+    /// A join record for the reusable invitation that the node used last.
     pub(crate) lease: Option<SignedRecord>,
-    /// A join by the last invitation that the node was given.
+    /// A join record for the last invitation that the node was given.
     pub(crate) offered: Option<SignedRecord>,
 }
 
 impl Admission {
-    /// Returns the admission of `me` to `roster`, which continues `earlier` if that is for it too.
+    /// Returns the admission of `me` to `roster`. It keeps the joins of `earlier` if that is for
+    /// the same roster.
     pub(crate) fn to(roster: &Roster, me: &PublicKey, earlier: Option<Self>) -> Self {
         let (id, topic) = (roster.id(), roster.topic().to_owned());
         let earlier = earlier.filter(|it| it.roster == id).map(|it| it.of(me));
@@ -42,14 +44,16 @@ impl Admission {
         admission
     }
 
-    /// Drops the joins of another node, as in a copied directory that has got a new identity.
+    /// Drops the joins that `me` has not signed. They occur in a copied data directory that was
+    /// given a new identity.
     pub(super) fn of(self, me: &PublicKey) -> Self {
         let [lease, offered] =
             [self.lease, self.offered].map(|it| it.filter(|it| it.author == *me));
         Self { lease, offered, ..self }
     }
 
-    /// Records the latest invitation. `name` is the one to ask for, unless the node has asked before.
+    /// Records the latest invitation. The node requests `name`, unless it has had a lease, whose
+    /// name it keeps.
     pub(crate) fn offer(
         &mut self,
         invitation: &RosterInvitation,
@@ -81,7 +85,8 @@ impl Admission {
         joins
     }
 
-    /// Returns the join by which `me` holds or regains its lease without a sponsor, and when to sign it.
+    /// Returns the join with which `me` can renew or regain its lease by itself, and the time at
+    /// which to sign it.
     pub(crate) fn renewal(
         &self,
         roster: &Roster,
@@ -133,8 +138,8 @@ impl Secrets {
         self.renewal_planned_at = now;
     }
 
-    /// Returns the joins to present to a member that does not list this node, unless they are known to
-    /// be refused.
+    /// Returns the joins to present to a member that does not list this node, unless they are known
+    /// to be refused.
     pub(crate) fn applications(&self, now: u64) -> Vec<RecordAction> {
         let roster = self.roster.as_ref();
         let may_succeed = |join: &&RecordAction| {
@@ -146,7 +151,8 @@ impl Secrets {
         joins.filter(may_succeed).take(MAX_APPLICATIONS).cloned().collect()
     }
 
-    /// Returns whether only a sponsor can make this node a member.
+    /// Returns whether this node is not on the roster, and needs a sponsor: a member that accepts
+    /// one of its joins.
     pub(crate) fn needs_sponsor(&self, now: u64) -> bool {
         let is_listed = self.roster.as_ref().is_some_and(|it| it.member(&self.me, now).is_some());
         !is_listed && self.revoking.is_none() && !self.applications(now).is_empty()
@@ -161,7 +167,8 @@ impl Secrets {
         }
     }
 
-    /// Returns whether a member has refused this node and its invitations, since the last new keyring.
+    /// Returns whether a member has refused this node and its invitations, since the last new
+    /// keyring.
     pub(crate) fn is_refused(&self) -> bool {
         self.refused_by.is_some()
     }

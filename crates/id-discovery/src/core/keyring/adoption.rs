@@ -1,7 +1,8 @@
 //! Decides which received records and keyrings are accepted. Their sender is irrelevant.
 //!
-//! A keyring that knows more revocations wins, and otherwise the newer one. A valid keyring that can
-//! neither replace ours nor be ignored is kept as a rival, until an operator's node merges the two.
+//! The keyring that includes more revocations wins, and otherwise the newer one. A valid keyring
+//! that can neither replace ours nor be ignored is kept as a *rival*, until an operator's node
+//! merges the two.
 
 use std::collections::BTreeSet;
 
@@ -27,8 +28,8 @@ impl Secrets {
     /// Merges a peer's records and keyrings. Returns whether anything changed. `now` is the Unix
     /// time in seconds.
     ///
-    /// With a roster, keyrings are accepted only together with the sender's records. Every holder of
-    /// a secret then knows the revocations that its signer knew.
+    /// With a roster, keyrings are accepted only together with the sender's records. Every holder
+    /// of a secret then knows the revocations that its signer knew.
     pub(crate) fn merge(&mut self, response: SyncResponse, now: u64) -> bool {
         let before = (self.summary(), self.revoking.is_some());
         let SyncResponse { summary, operators, records, keyrings, .. } = response;
@@ -65,7 +66,8 @@ impl Secrets {
         true
     }
 
-    /// Accepts a roster that a trusted operator has founded in this network, or that this node has lost.
+    /// Accepts a roster that a trusted operator has founded in this network, or that this node has
+    /// lost.
     fn offer_roster(
         &mut self,
         id: RosterId,
@@ -75,14 +77,16 @@ impl Secrets {
     ) {
         let is_acceptable = |roster: &Roster| {
             let origin = roster.origin();
-            // A node that was invited later knows the founding network only from the keyring.
+            // A node that was invited after a rotation never had the founding secret. It recognises
+            // the roster by an operator's keyring that contains a secret it knows.
             let descends = |keyring: &SignedKeyring| {
                 let networks = keyring.networks().unwrap_or_default();
                 roster.may_sign(&keyring.operator)
                     && networks.iter().any(|(it, _)| self.knows(it.tag()))
             };
             let was_own = self.admission.as_ref().is_some_and(|it| it.roster == id);
-            // Without a keyring, only a secret shows that the sender is no revoked machine.
+            // A node that has also lost its keyring requires a known secret, since nothing else
+            // shows that the sender is not a revoked machine.
             let is_known = self.knows(origin.network) || was_own && self.keyring.is_some();
             (was_own || self.trusts(&origin.signer))
                 && origin.topic == self.configured.used.topic()
@@ -92,8 +96,9 @@ impl Secrets {
         self.is_unsaved |= self.roster.is_some();
     }
 
-    /// Returns whether this node has signed a keyring that the peer does not follow, and should give
-    /// it up for the peer's. It would otherwise stay in a network of its own.
+    /// Returns whether this node should replace a keyring that it has signed by the peer's keyring,
+    /// `theirs`. That can be necessary if this node's key is not in `followed`, the operator keys
+    /// that the peer trusts. The node would otherwise stay in a network of its own.
     fn yields_to(&self, theirs: &SignedKeyring, followed: &BTreeSet<PublicKey>) -> bool {
         let is_unfollowed = |own: &&SignedKeyring| {
             Some(own.operator) == self.own_key && !followed.contains(&own.operator)
@@ -152,8 +157,9 @@ fn judge_by_roster(new: &SignedKeyring, own: &SignedKeyring, roster: &Roster) ->
     }
 }
 
-/// Never gives up an exclusion. Another signer's keyring must also descend from a secret that no
-/// excluded node holds, since one of them may hold a trusted operator key too.
+/// Compares keyrings in a network without a roster. A keyring that lacks one of our exclusions is
+/// never adopted. A keyring from another signer must also contain our secret in use or another
+/// uncompromised one, because an excluded node may hold a trusted operator key too.
 fn judge_by_lists(new: &SignedKeyring, own: &SignedKeyring) -> Verdict {
     let Some(shared) = own.secrets.iter().rposition(|it| has(new, &it.secret)) else {
         return Verdict::Ignore;
@@ -187,7 +193,7 @@ fn judge_by_age(new: &SignedKeyring, own: &SignedKeyring) -> Verdict {
     }
 }
 
-/// Returns a total order of keyrings, oldest first.
+/// Returns a sort key that orders all keyrings, oldest first.
 fn age(keyring: &SignedKeyring) -> (u64, &[u8]) {
     (keyring.version, keyring.bytes())
 }

@@ -56,7 +56,7 @@ impl Secrets {
                 add(&mut keyring, fresh)?;
             }
             SecretChange::Add(secret) => add(&mut keyring, secret.unwrap_or(fresh))?,
-            // The node may have completed the exclusion before its caller.
+            // The node may have completed the exclusion by itself before this request arrived.
             _ if !has_accepted && keyring.n_stolen + 1 == keyring.secrets.len().max(2) => {
                 return Ok(());
             }
@@ -102,7 +102,8 @@ impl Secrets {
         self.is_unsaved = true;
         self.review_revocation(Vec::new(), now.as_secs());
         self.review_rivals();
-        // A revocation cannot wait until a member has sent a lost keyring again.
+        // A revocation replaces the secret at once, even if this node has lost its keyring and is
+        // still waiting for a member to send it again.
         let is_urgent =
             matches!(change, RosterChange::Revoke { .. } | RosterChange::RemoveOperator(_));
         self.settle_with(is_urgent, keys, || fresh, now);
@@ -147,8 +148,8 @@ impl Secrets {
         Ok(())
     }
 
-    /// Does the work that needs no request: it renews this node's lease and drops expired records.
-    /// An operator's node also closes invitations, replaces a compromised secret, and merges
+    /// Performs the automatic maintenance: renews this node's lease and drops expired records. An
+    /// operator's node also closes invitations, replaces a compromised secret, and merges
     /// conflicting keyrings.
     ///
     /// Returns whether anything changed. Call it after each change, and at [`Self::next_due`].
@@ -181,7 +182,8 @@ impl Secrets {
         if !is_urgent && self.awaits_keyring(now.as_secs()) {
             return self.summary() != before;
         }
-        // Without a roster every node trusts its own key, but others trust only the last signer.
+        // Without a roster, only the signer of the current keyring may act. Every node trusts its
+        // own key, but other nodes may not trust that key.
         let is_responsible = |key: &SecretKey| {
             self.roster.is_some() || self.keyring.iter().any(|it| it.operator == key.public())
         };
@@ -193,7 +195,7 @@ impl Secrets {
         if self.is_outdated() || !self.rivals.is_empty() {
             self.replace_secrets(&mut keyring, fresh());
         } else if self.has_lost_keyring() {
-            // The secrets stay as they are.
+            // Sign a new keyring with the same secrets.
         } else if now >= finish_at {
             use_newest(&mut keyring);
             remove_accepted(&mut keyring);
@@ -229,7 +231,7 @@ impl Secrets {
             && self.roster.as_ref().is_some_and(has_others)
     }
 
-    /// Returns the current secrets if an operator has to change them.
+    /// Returns an unsigned copy of the keyring if an operator has to sign a new one.
     fn needs_signature(&self) -> Option<Keyring> {
         let is_due = self.is_outdated()
             || !self.rivals.is_empty()
@@ -239,8 +241,8 @@ impl Secrets {
         is_due.then(unsigned).flatten()
     }
 
-    /// Replaces all secrets by `fresh`, and takes over the exclusions of the rivals. Their secrets
-    /// are listed as removed, so that their nodes accept the result.
+    /// Replaces all secrets by `fresh`, and adds the exclusions of the rival keyrings. The rivals'
+    /// secrets are listed as removed, so that the nodes which hold a rival accept the result.
     fn replace_secrets(&self, keyring: &mut Keyring, fresh: String) {
         let mut is_compromise = self.is_outdated() || keyring.n_stolen > 0;
         let own = keyring.excluded.clone();
@@ -248,7 +250,7 @@ impl Secrets {
         for rival in &self.rivals {
             match rival.excluded.is_subset(&own) {
                 false => keyring.members.retain(|it| rival.members.contains(it)),
-                // Without any exclusion, no signer can be a thief.
+                // No secret is compromised, so the rival cannot have been signed by an attacker.
                 true if keyring.n_stolen == 0 => keyring.members.extend(&rival.members),
                 true => {}
             }
@@ -293,7 +295,8 @@ impl Secrets {
         now: Duration,
     ) -> Result<(), Refusal> {
         if let Some(roster) = &self.roster {
-            // Only earlier releases read the list, and they cannot use an invitation to a roster.
+            // Only earlier releases read `members`. They cannot join by an invitation to a roster,
+            // so invited members are omitted.
             let direct = roster.members(now.as_secs()).filter(|(_, it)| it.invitation.is_none());
             keyring.members = direct.map(|(node, _)| *node).collect();
         }
@@ -301,7 +304,7 @@ impl Secrets {
         let Keyring { excluded, members, .. } = &mut keyring;
         members.retain(|member| !excluded.contains(member));
         let is_whole = self.roster.is_none() && keyring.n_stolen > 0;
-        // A node that is left out gets the keyring from peers that know it.
+        // A node that does not fit into the list still gets the keyring from peers that know it.
         while keyring.members.len() + keyring.excluded.len() > MAX_MEMBERS {
             if is_whole || keyring.members.pop_last().is_none() {
                 return Err(Refusal::TooManyNodes);
@@ -309,7 +312,8 @@ impl Secrets {
         }
         keyring.operator = key.public();
         let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        // A removed operator may have used up the versions.
+        // Ignore an untrusted keyring whose version is over a year ahead. A removed operator may
+        // have chosen the highest version so that no keyring can follow it.
         let is_honest = |it: &&SignedKeyring| {
             self.trusts(&it.operator) || it.version < now.saturating_add(YEAR_MS)
         };
@@ -370,7 +374,8 @@ impl Secrets {
     }
 }
 
-/// Makes the newest live secret the one in use. Returns whether it was another before.
+/// Makes the newest secret that is not removed the one in use. Returns whether this changed the
+/// secret in use.
 fn use_newest(keyring: &mut Keyring) -> bool {
     let mut live = keyring.secrets.iter_mut().filter(|it| it.state != SecretState::Removed);
     let Some(newest) = live.next_back() else { return false };

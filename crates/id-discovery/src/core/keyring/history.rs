@@ -60,7 +60,8 @@ impl SecretHistory {
         });
     }
 
-    /// Returns whether `configured` predates a rotation and would move the node off `current`.
+    /// Returns whether the configured secret was removed by a rotation, and `current` is a known
+    /// secret that the node should use instead.
     pub(super) fn outdates(&self, configured: &ActiveNetworks, current: &Network) -> bool {
         self.is_removed(configured.used.tag()) && self.has(current.tag())
     }

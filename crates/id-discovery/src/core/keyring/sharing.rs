@@ -28,8 +28,8 @@ enum Clearance {
 pub(crate) struct Restrictions {
     /// The keys that no network serves.
     pub(crate) denied: BTreeSet<PublicKey>,
-    /// The networks whose secret a revoked node may hold. It could call with a new id, so they
-    /// serve only `members`.
+    /// The networks whose secret a revoked node may hold. That node could connect under a new id,
+    /// so these networks serve only `members`.
     pub(crate) confined: BTreeSet<NetworkTag>,
     /// Empty unless a network is confined.
     pub(crate) members: BTreeSet<PublicKey>,
@@ -67,7 +67,8 @@ impl Secrets {
         let is_all_exposed = self.is_behind || self.lacks_exclusion();
         let is_exposed = |tag: &NetworkTag| {
             let is_compromised = self.compromised().iter().any(|(it, _)| it.tag() == *tag);
-            // An unwanted secret may come from a keyring that lacked an exclusion.
+            // A secret that the node no longer accepts may come from a keyring that lacked an
+            // exclusion.
             let is_superseded = !wanted.has(*tag) && !self.compromised().is_empty();
             is_all_exposed || is_compromised || is_superseded
         };
@@ -79,7 +80,8 @@ impl Secrets {
             (None, keyring) => keyring.iter().flat_map(|it| &it.members).copied().collect(),
         };
         let roster = self.roster.as_ref();
-        // Dials by a revoked node would only be refused. Its own id tells the membership why.
+        // A revoked node denies all members, because they would refuse its dials anyway. It also
+        // denies its own id, which tells the membership that it is revoked.
         let mut denied = self.denied();
         denied.extend(self.revoking_roster().map(|_| self.me));
         denied.extend(self.revoking_roster().iter().flat_map(|it| it.members(0)).map(|it| *it.0));
@@ -94,7 +96,8 @@ impl Secrets {
         }
     }
 
-    /// Returns whether this node knows a removal that the keyring's secrets predate.
+    /// Returns whether this node knows a removal that the keyring does not list, so that the
+    /// removed node may hold the keyring's secrets.
     pub(crate) fn lacks_exclusion(&self) -> bool {
         let Some(keyring) = &self.keyring else { return false };
         match &self.roster {
@@ -137,7 +140,8 @@ impl Secrets {
         wanted.all().chain(self.removed()).any(|network| self.proves(network, caller, proofs))
     }
 
-    /// Returns whether a `Sync` request is about this network, and not another of the endpoint.
+    /// Returns whether a `Sync` request concerns this network, and not another network on the same
+    /// endpoint.
     pub(crate) fn is_subject_of(&self, caller: &PublicKey, request: &SyncRequest) -> bool {
         self.roster.as_ref().is_some_and(|it| request.summary.roster == Some(it.id()))
             || self.is_proven(caller, request.proof.as_slice())
@@ -171,7 +175,8 @@ impl Secrets {
         let is_live = |at: usize| self.networks[at].1 != SecretState::Removed;
         let clearance = match (&self.roster, &self.keyring, proven) {
             _ if self.is_revoked(caller) => None,
-            // Its revocation has become void, but might count again.
+            // The caller's revocation has become void, but could become valid again, so the caller
+            // gets no secrets.
             (Some(_), Some(keyring), _) if keyring.excluded.contains(caller) => {
                 self.is_listed(caller, now).then_some(Clearance::Records)
             }
@@ -182,10 +187,11 @@ impl Secrets {
             (_, None, _) => self.wanted().all().any(proves).then_some(Clearance::Records),
             (None, Some(_), None) => None,
             (None, Some(keyring), Some(at)) => {
-                // A caller that proves the newest secret learns no newer one.
+                // A caller that proves the newest secret cannot learn a newer one from the keyring.
                 let is_newest = is_live(at) && !(at + 1..self.networks.len()).any(is_live);
-                // Only the signer knows that no later step has removed the caller's secret. Others
-                // rely on its list, unless that is too short for the network.
+                // Only the signer can be sure that no later keyring has removed the caller's
+                // secret. Other nodes serve only the listed members, unless the list is full and
+                // may omit some.
                 let is_full = keyring.members.len() + keyring.excluded.len() >= MAX_MEMBERS;
                 let may_be_unlisted = (self.is_signer && is_live(at)) || is_full;
                 let is_entitled = is_newest
@@ -214,7 +220,8 @@ impl Secrets {
         Ok(keyring.filter(|keyring| keyring.version > version))
     }
 
-    /// Returns the `Sync` request for `server`: a notice, unless it `is_pull`.
+    /// Returns the `Sync` request for `server`: a pull if `is_pull`, and otherwise a notice, which
+    /// only reports this node's summary.
     pub(crate) fn request(&self, server: &PublicKey, is_pull: bool) -> SyncRequest {
         let wanted = self.wanted();
         let prove = |network: &Network| network.prove(&self.me, server);

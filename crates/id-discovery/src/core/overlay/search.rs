@@ -1,13 +1,13 @@
 //! Chooses the peers that a node with few neighbours asks for another link.
 //!
-//! The node first asks random peers for a free slot, which suffices where all can dial all. Then it
-//! insists: with peers that are likely to be reachable, and with a growing random sample. In a
-//! private
-//! network each peer is tried once, so that a node behind NAT comes to rest.
+//! The node first sends low-priority requests to random peers, which is enough where all nodes can
+//! dial each other. Then it sends high-priority requests, to peers that are likely to be reachable
+//! and to a growing random sample. In a private network each peer is tried once, so that the search
+//! of a node behind NAT ends.
 //!
-//! A joiner sends the first requests even if it has enough neighbours. HyParView links nodes that
-//! join
-//! together mostly to each other, and the crash of their bootstrap peer would cut them off.
+//! A joining node sends the low-priority requests even if it has enough neighbours. HyParView links
+//! nodes that join together mostly to each other, and the crash of their bootstrap peer would cut
+//! them off.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -31,17 +31,17 @@ use crate::core::{
 /// The number of low-priority requests that come first. Origin: a guess; three in four nodes have a
 /// free slot.
 const LOW_PRIORITY_REQUESTS: u32 = 3;
-/// The size of the random sample after each round of high priority. Origin: a hub is then missed by
-/// all
-/// of its spokes with a probability of e⁻¹⁶.
-const SAMPLES: [usize; 3] = [1, 6, 16];
-/// Maximum number of peers that are tried, likely ones included. Origin: four samples.
+/// The number of tried peers that the random sample fills up to, in each round of high-priority
+/// requests. Origin: if only one node is reachable, all the others then miss it with a probability
+/// of e⁻¹⁶.
+const SAMPLE_SIZES: [usize; 3] = [1, 6, 16];
+/// Maximum number of peers that are tried, including the likely ones. Origin: it is four times the
+/// largest sample.
 const MAX_TRIED: usize = 64;
-/// Maximum number of hints. Origin: three referrals from each of two neighbours, and the two
-/// themselves.
+/// Maximum number of hints. Origin: it holds two neighbours, and three referrals from each of them.
 const MAX_HINTS: usize = 8;
-/// How many likely peers are tried in one round. Origin: a connected node lacks two neighbours at
-/// most.
+/// The number of likely peers (configured or hinted ones) that are tried in one round. Origin: a
+/// connected node lacks two neighbours at most.
 const LIKELY_PER_ROUND: usize = 2;
 
 #[derive(Debug, Default)]
@@ -53,7 +53,8 @@ pub(super) struct NeighbourSearch {
     tried: BTreeMap<PublicKey, (Duration, Vec<TransportAddr>)>,
     /// Referred peers and former neighbours.
     hints: VecDeque<PublicKey>,
-    /// Whether the node is joining a large network, and chooses its neighbours once it has the table.
+    /// Whether the node is joining a large network, and chooses its neighbours once it has the
+    /// table.
     is_forwarded: bool,
 }
 
@@ -146,7 +147,8 @@ impl NeighbourSearch {
         if likely.len() > LIKELY_PER_ROUND && self.tried.len() < MAX_TRIED {
             self.backoff.hurry(now + RECONNECT.first_backoff);
         }
-        let n_random = SAMPLES[round.min(SAMPLES.len() - 1)].saturating_sub(self.tried.len());
+        let n_random =
+            SAMPLE_SIZES[round.min(SAMPLE_SIZES.len() - 1)].saturating_sub(self.tried.len());
         let mut chosen = likely.into_iter().sample(rng, LIKELY_PER_ROUND);
         chosen.extend(rest.into_iter().sample(rng, n_random));
         chosen.truncate(MAX_TRIED - self.tried.len());

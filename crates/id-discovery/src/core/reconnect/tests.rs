@@ -159,10 +159,10 @@ fn remembered_peers_are_tried_only_while_isolated() {
 fn joins_are_rate_limited() {
     let mut candidates = Candidates::default();
     find(&mut candidates, 0..=59, T);
-    assert_eq!(taken(&mut candidates, T) as u32, ISOLATED.burst);
+    assert_eq!(taken(&mut candidates, T) as u32, ISOLATED_JOIN_RATE.burst);
     let mut candidates = connected();
     find(&mut candidates, 0..=59, T);
-    assert_eq!(taken(&mut candidates, T + HOUR) as u32, STRANGERS.burst);
+    assert_eq!(taken(&mut candidates, T + HOUR) as u32, UNTRUSTED_DIAL_RATE.burst);
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Adds new invitations and new members to a roster without evaluating its other records again.
 //!
-//! Nearly all records are of these two kinds while a fleet starts. A record qualifies if no other one
-//! names its key or claims its name, for only then is its place in the order irrelevant.
+//! Nearly all records are of these two kinds while a fleet starts. A record qualifies for this fast
+//! path if no other record refers to its key or claims its name. Only then is the result
+//! independent of the order in which the records are evaluated.
 
 use std::sync::Arc;
 
@@ -17,8 +18,8 @@ use super::{
 };
 
 impl Roster {
-    /// Has the effect of [`Self::rebuild`], if all `new` records qualify. Otherwise it returns `None`
-    /// and may have changed the state, so the caller must rebuild the roster.
+    /// Has the effect of [`Self::rebuild`], if all `new` records qualify. Otherwise it returns
+    /// `None` and may have changed the state, so the caller must rebuild the roster.
     pub(super) fn append(&mut self, new: &Records, now: u64) -> Option<()> {
         let size = self.size() + size_of_all(new);
         (self.0.stable.contains(&now) && size <= MAX_ROSTER_LEN).then_some(())?;
@@ -27,12 +28,12 @@ impl Roster {
             new.values().partition(|it| matches!(it.action, RecordAction::Invite { .. }));
         invitations.into_iter().try_for_each(|it| inner.state.append_invitation(it))?;
         others.into_iter().try_for_each(|it| inner.state.append_member(it))?;
-        // Otherwise the retention drops a record.
+        // If `now` is outside the new range, a record has to be dropped, which takes a rebuild.
         inner.stable =
             Some(overlap(&inner.stable, &inner.state.valid)).filter(|it| it.contains(&now))?;
         inner.records.extend(new.iter().map(|(hash, record)| (*hash, record.clone())));
         (inner.size, inner.digest) = (size, Summary::digest_records(inner.records.keys()));
-        inner.steps.push(before, Some(new.values().cloned().collect()));
+        inner.recent_changes.push(before, Some(new.values().cloned().collect()));
         Some(())
     }
 }
@@ -49,8 +50,8 @@ impl State {
         Some(())
     }
 
-    /// The first use of an invitation ends its expiry, which [`State::valid`] keeps until the next
-    /// evaluation.
+    /// Adds the author of a join as a new member. An invitation's record no longer expires once it
+    /// has a user, but [`State::valid`] still reflects that expiry until the next full evaluation.
     fn append_member(&mut self, record: &SignedRecord) -> Option<()> {
         let RecordAction::Join { voucher, .. } = &record.action else { return None };
         let (node, key) = (record.author, voucher.invitation());

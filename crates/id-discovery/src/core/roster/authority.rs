@@ -1,8 +1,8 @@
-//! Decides which nodes are operators, and which of their records count.
+//! Decides which nodes are operators, and which of their records are valid.
 //!
-//! Timestamps cannot tell an operator's earlier records from records that a thief signs later.
-//! Removing an operator therefore voids all of its records, except the records that the remover
-//! had seen, which the removal lists.
+//! Timestamps cannot distinguish an operator's earlier records from records that an attacker signs
+//! later with the stolen key. Removing an operator therefore voids all of its records, except the
+//! ones that the removing operator had seen, which the removal lists.
 //!
 //! Removals of operators can void each other. They are applied in order of their authors'
 //! seniority, which no operator can raise for itself.
@@ -16,8 +16,9 @@ use id_proto::{
 
 use super::Records;
 
-/// Maximum number of applied removals that can void appointments, each of which takes a pass over
-/// all appointments. Origin: four times the limit of operators. Seniors' removals come first.
+/// Maximum number of applied removals whose target has appointed other operators. Each takes a pass
+/// over all appointments. The removals by senior operators are applied first. Origin: it is four
+/// times the limit of operators.
 const MAX_CASCADES: usize = 1024;
 
 /// The operators of a roster.
@@ -80,7 +81,7 @@ impl Authority {
         authority
     }
 
-    /// Returns whether an operator's record counts.
+    /// Returns whether an operator's record is valid, and so takes effect.
     pub(super) fn counts(&self, record: &SignedRecord) -> bool {
         match self.removed_operator(record) {
             Some(_) => self.applied.contains(&record.hash()),

@@ -10,8 +10,9 @@ use id_proto::{
 
 use super::{Currency, Invite, InviteState, Roster, name_key, retention};
 
-/// The size above which only removals are added. Origin: a quarter holds 30,000 revocations.
-const MAX_GROWTH: usize = MAX_ROSTER_LEN / 4 * 3;
+/// The roster size in bytes above which only removals are added. Origin: the remaining quarter of
+/// the maximum size holds 30,000 revocations.
+const MAX_LEN_FOR_ADDITIONS: usize = MAX_ROSTER_LEN / 4 * 3;
 
 /// Maximum number of operators, including removed ones. Origin: a guess.
 const MAX_OPERATORS: usize = 256;
@@ -150,20 +151,22 @@ impl Roster {
         })
     }
 
-    /// Returns the size as a percentage of that at which only removals are added, if it is at least
-    /// half.
+    /// Returns how full the roster is, in percent, if it is at least half full. At 100 %, only
+    /// removals are added.
     pub fn nearly_full(&self) -> Option<usize> {
-        Some(self.size() * 100 / MAX_GROWTH).filter(|percent| *percent >= 50)
+        Some(self.size() * 100 / MAX_LEN_FOR_ADDITIONS).filter(|percent| *percent >= 50)
     }
 
     /// Returns whether only removals fit. Void records don't count, since they are dropped first.
     pub(super) fn is_full(&self) -> bool {
         let effective = self.records().filter(|it| !retention::is_void(it, &self.0.state));
-        self.size() > MAX_GROWTH && effective.map(|it| it.bytes().len()).sum::<usize>() > MAX_GROWTH
+        self.size() > MAX_LEN_FOR_ADDITIONS
+            && effective.map(|it| it.bytes().len()).sum::<usize>() > MAX_LEN_FOR_ADDITIONS
     }
 
-    /// Returns a timestamp that makes an admission override the records that it answers, whatever
-    /// their authors' clocks.
+    /// Returns the timestamp for a new record. An admission is dated after the member's previous
+    /// admission and after a disputed revocation, so that it overrides them even if their authors'
+    /// clocks were ahead.
     fn time_for(&self, action: &RecordAction, now: u64) -> u64 {
         let RecordAction::Admit { node, .. } = action else { return now };
         let admitted = self.member(node, now).filter(|it| it.name.is_some()).map(|it| it.since);
@@ -254,7 +257,7 @@ impl Roster {
             InviteState::Revoked if now > invite.expires => return Err(JoinRefusal::Expired),
             InviteState::Revoked => return Err(JoinRefusal::Revoked),
         }
-        // No member would accept the node's announcements.
+        // With such a clock error, no member would accept the node's announcements.
         let skew = MAX_CLOCK_SKEW.as_secs().min(invite.lease_secs.map_or(u64::MAX, u64::from));
         if record.time.abs_diff(now) >= skew {
             return Err(JoinRefusal::Clock);
@@ -266,17 +269,17 @@ impl Roster {
             return Err(JoinRefusal::Full);
         }
         let is_self_named = invite.name.is_none() && invite.lease_secs.is_none();
-        if is_self_named && name.as_ref().is_some_and(|it| self.would_take(it, invite, now)) {
+        if is_self_named && name.as_ref().is_some_and(|it| self.would_take_name(it, invite, now)) {
             return Err(JoinRefusal::NameTaken);
         }
         self.merge(vec![record], now);
         Ok(())
     }
 
-    /// Returns whether a machine that calls itself `name` would get that name by `invite`, although an
-    /// open invitation or a member has it. Among members that have chosen one name, the older invitation
-    /// wins.
-    fn would_take(&self, name: &str, invite: &Invite, now: u64) -> bool {
+    /// Returns whether a machine that joins by `invite` and requests `name` would take that name
+    /// from an open invitation or a member. If two members have chosen the same name, the one with
+    /// the older invitation gets it.
+    fn would_take_name(&self, name: &str, invite: &Invite, now: u64) -> bool {
         let Some(holder) = self.holder_of(name, now) else { return false };
         self.member(&holder, now).is_none_or(|member| {
             let own = member.invitation.and_then(|key| self.invitations().get(&key));

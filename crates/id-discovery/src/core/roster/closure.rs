@@ -1,8 +1,10 @@
 //! Decides what a revocation removes, and which invitations it closes.
 //!
-//! A revoked machine may hold the invitations that it has made, and expired ones, for which it could
-//! backdate a join. Closing an invitation lists the users that stay, and so expels every other. Only
-//! a current copy of the roster may do that. A stale one marks the invitation as closing instead.
+//! A revoked machine may still hold the keys of invitations that it has made, and of expired ones,
+//! for which it could backdate a join. The record that closes an invitation lists the users that
+//! stay members, and so expels all other users. Only a node with a current copy of the roster knows
+//! all users, and may sign that record. A node with a stale copy marks the invitation as *closing*
+//! instead.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +67,8 @@ impl Roster {
         if keys.contains(&me) {
             return Err(RosterRefusal::SelfRemoval);
         }
-        // The only user of a single-use invitation is what the operator means by it.
+        // Revoking a single-use invitation is meant to remove its one user, so only reusable
+        // invitations keep their users.
         let keeps_users = |key: &&PublicKey| {
             !with_members && self.invitations().get(*key).is_some_and(|it| it.lease_secs.is_some())
         };
@@ -104,8 +107,8 @@ impl Roster {
         Ok(actions)
     }
 
-    /// Returns the records of `operator` that count. An invitation that this copy has dropped is one
-    /// of them, since its members may still be running.
+    /// Returns the valid records of `operator`. They include invitations that this copy has dropped
+    /// as expired, since their members may still be running.
     pub(super) fn valid_records_of(
         &self,
         operator: PublicKey,

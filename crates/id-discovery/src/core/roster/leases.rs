@@ -9,9 +9,9 @@ use id_proto::{
 
 use super::{Invite, InviteState, Roster, state::State};
 
-/// The expiry of an invitation in use is announced for the last quarter of its validity, and for at
-/// most this many seconds. Origin: a holiday of two weeks.
-const MAX_NOTICE: u64 = 14 * 24 * 3600;
+/// The warning that an invitation in use will expire is shown during the last quarter of its
+/// validity, and for at most this many seconds. Origin: it covers a holiday of two weeks.
+const MAX_EXPIRY_WARNING_SECS: u64 = 14 * 24 * 3600;
 
 /// A reusable invitation that members depend on, and that expires soon or has expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +59,8 @@ impl Roster {
         self.0.state.reusable.iter().map(|key| (key, &self.invitations()[key]))
     }
 
-    /// Returns the joins of `node` by reusable invitations, the newest first, and then its dropped ones.
+    /// Returns the join records of `node` for reusable invitations, the newest first, followed by
+    /// its shelved ones.
     pub(crate) fn leases_of(&self, node: &PublicKey) -> Vec<&SignedRecord> {
         let State { reusable, leases, .. } = &self.0.state;
         let mut held: Vec<_> =
@@ -73,8 +74,8 @@ impl Roster {
         [held, dropped].concat()
     }
 
-    /// Returns when `node` should sign `join`: after half of its lease. A lease begins, or begins again
-    /// after it has lapsed, only while the invitation is open.
+    /// Returns when `node` should sign `join` again, which is halfway through its lease. A first
+    /// lease, or a new one after a lapse, can begin only while the invitation is open.
     pub(crate) fn renewal_due(
         &self,
         node: &PublicKey,
@@ -86,8 +87,9 @@ impl Roster {
         if is_permanent || self.revoked().contains(node) {
             return None;
         }
-        // The lease was running until the clock went back, which may have cost the invitation its users.
-        let was_running = self.0.shelf.has_early(key, *node, now);
+        // If the clock has gone back, the join of a running lease was shelved as dated in the
+        // future. The invitation may then have lost all its users, and been shelved too.
+        let was_running = self.0.shelf.has_future_join(key, *node, now);
         let Some(invite) = self.invitations().get(&key) else {
             return (was_running && self.0.shelf.has_invitation(key)).then_some(0);
         };
@@ -114,7 +116,7 @@ impl Roster {
     /// Returns the invitations in use that expire soon, or have expired.
     pub fn expiring(&self, now: u64) -> impl Iterator<Item = Expiring> {
         let is_due = move |(_, it): &(&PublicKey, &Invite)| {
-            let notice = MAX_NOTICE.min(it.expires.saturating_sub(it.created) / 4);
+            let notice = MAX_EXPIRY_WARNING_SECS.min(it.expires.saturating_sub(it.created) / 4);
             now >= it.expires - notice && (now > it.expires || it.state(now) == InviteState::Open)
         };
         self.reusable().filter(is_due).filter_map(move |(key, invite)| {
@@ -131,7 +133,8 @@ impl Roster {
         })
     }
 
-    /// Returns all [expiring](Self::expiring) invitations for an operator, or else the one `node` uses.
+    /// Returns all [expiring](Self::expiring) invitations for an operator, or else the one `node`
+    /// uses.
     pub(crate) fn expiring_for(&self, node: PublicKey, now: u64) -> impl Iterator<Item = Expiring> {
         let is_operator = self.operators().contains(&node);
         let has_lease = self.member(&node, now).is_some_and(|it| it.expires.is_some());
@@ -139,8 +142,9 @@ impl Roster {
         all.filter(move |it| is_operator || it.members.contains(&node))
     }
 
-    /// Returns the nodes that are no members because their lease has ended, as far as this copy
-    /// remembers them. Each comes with a Unix time up to an hour after that end.
+    /// Returns the nodes that are no longer members because their lease has ended, as far as this
+    /// copy remembers them. Each comes with a Unix time that is at most an hour after the end of
+    /// its lease.
     pub fn lapsed(&self, now: u64) -> BTreeMap<PublicKey, u64> {
         let held = self.members(0).filter_map(|(node, it)| Some((*node, it.expires?)));
         let mut lapsed = BTreeMap::new();

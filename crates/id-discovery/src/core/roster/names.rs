@@ -4,10 +4,11 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use id_proto::{iroh_base::PublicKey, limits::MAX_NAME_LEN};
 
-/// Hex digits of the node id in a generated name. Origin: no collision among 10,000 members in 99
-/// of 100 networks; the loser of one has no name.
+/// The number of hex digits of the node id in a generated name. Origin: 99 of 100 networks with
+/// 10,000 members then have no collision. The member that loses a collision has no name.
 const SUFFIX_LEN: usize = 8;
-/// Fewest hex digits that stand for an id. Origin: the shortest prefix that `id-cli` accepts.
+/// The fewest hex digits with which a name can be mistaken for a node id. Origin: `id-cli` accepts
+/// no shorter prefix of an id.
 const MIN_PREFIX_LEN: usize = 4;
 
 /// Returns the form in which names are compared. Host names ignore case and a final dot.

@@ -9,13 +9,15 @@ use id_proto::iroh_base::PublicKey;
 
 use super::{Member, name_key};
 
-/// Number of added members at which the layers are merged. Origin: among 10,000 members, a join then
-/// copies a few hundred entries on average, which costs a tenth of its signatures.
+/// The number of added members at which the two layers are merged. Origin: among 10,000 members, a
+/// join then copies a few hundred entries on average, which costs a tenth as much as the join's
+/// signatures.
 const MAX_ADDED: usize = 64;
 
 /// The owner of each reserved name, and the members that never expire. Cheap to clone.
 ///
-/// New members enter a small layer of their own, so that copies keep sharing the large one.
+/// New members are added to a small separate layer, so that clones can keep sharing the large base
+/// layer.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ReservedNames {
     base: Arc<Layer>,
@@ -79,8 +81,8 @@ impl ReservedNames {
         name.and_then(|name| self.owner(name)).is_none_or(|owner| owner == node)
     }
 
-    /// Returns whether this is known to differ from `earlier` only by names that [may be
-    /// added](Self::may_be_added) to it.
+    /// Returns whether `self` is known to differ from `earlier` only by new names, for each of
+    /// which [`may_be_added`](Self::may_be_added) is true in `earlier`.
     pub(crate) fn extends(&self, earlier: &Self) -> bool {
         let is_kept = |(name, owner): (_, &PublicKey)| {
             self.added.owners.get(name).is_some_and(|it| it.as_bytes() == owner.as_bytes())

@@ -15,11 +15,11 @@ use id_proto::{
 use super::{Origin, Records, size_of_all, state::State};
 
 /// Records expire at multiples of this many seconds, so that nodes whose clocks differ rarely hold
-/// different ones. Origin: twelve times the tolerated clock skew.
+/// different records. Origin: it is twelve times the tolerated clock skew.
 const EXPIRY_STEP: u64 = 3600;
-/// Seconds for which an unused invitation is kept after it expired. Origin: a guess; it is listed,
-/// and refused with the right reason.
-const EXPIRED_INVITATION: u64 = 7 * 24 * 3600;
+/// The seconds for which an unused invitation is kept after it has expired. During that time it is
+/// still listed, and a join is refused as expired instead of unknown. Origin: a guess.
+const KEEP_EXPIRED_INVITATION_SECS: u64 = 7 * 24 * 3600;
 
 /// Returns the Unix time at which `record` is dropped, if any.
 pub(super) fn expiry(record: &SignedRecord, state: &State) -> Option<u64> {
@@ -30,16 +30,18 @@ pub(super) fn expiry(record: &SignedRecord, state: &State) -> Option<u64> {
         }
         RecordAction::Invite { key, expires, .. } => {
             let is_unused = state.invitations.get(key)?.users.is_empty();
-            // A revoked key would be listed as a node without its invitation.
+            // A revoked invitation is kept, because without its record the revoked key would be
+            // listed as a node.
             (is_unused && !state.revoked.contains(key))
-                .then_some(expires.saturating_add(EXPIRED_INVITATION))?
+                .then_some(expires.saturating_add(KEEP_EXPIRED_INVITATION_SECS))?
         }
         _ => return None,
     };
     end.checked_next_multiple_of(EXPIRY_STEP)
 }
 
-/// Returns the Unix times at which `record` is held, if that depends on the time.
+/// Returns the range of Unix times in which the roster keeps `record`, or `None` if the record does
+/// not expire.
 pub(super) fn validity(record: &SignedRecord, state: &State) -> Option<Range<u64>> {
     let start = match record.action {
         RecordAction::Join { .. } => record.time.saturating_sub(MAX_CLOCK_SKEW.as_secs()),
@@ -48,8 +50,9 @@ pub(super) fn validity(record: &SignedRecord, state: &State) -> Option<Range<u64
     Some(start..expiry(record, state)?)
 }
 
-/// Drops the records that have no effect, have expired or don't fit. Returns whether any were.
-/// `on_untimely` gets each record that is dropped only because of the time.
+/// Drops the records that have no effect, have expired or don't fit. Returns whether any were
+/// dropped. `on_untimely` is called for each record that is dropped because `now` is outside its
+/// validity.
 pub(super) fn prune(
     records: &mut Records,
     origin: &Origin,
@@ -106,8 +109,9 @@ pub(super) fn is_void(record: &SignedRecord, state: &State) -> bool {
     }
 }
 
-/// Keeps the most important records that fit into `max_len` bytes, so that no flood displaces the
-/// records of a more senior operator, and no joins displace an operator's.
+/// Keeps the most important records that fit into `max_len` bytes. An operator's flood of records
+/// cannot displace those of a more senior operator, and joins by reusable invitations cannot
+/// displace any operator's valid records.
 pub(super) fn truncate(records: &mut Records, state: &State, max_len: usize) {
     if size_of_all(records) <= max_len {
         return;

@@ -1,7 +1,8 @@
-//! The records that a roster has dropped only because of the time.
+//! The *shelf*: the records that a roster has dropped only because they have expired or are dated
+//! in the future.
 //!
-//! They are never sent, and are no part of the digest, so nodes need not agree on them. A node keeps
-//! them because its clock may have been wrong, and to know whose lease has ended.
+//! They are never sent, and are no part of the digest, so nodes need not agree on them. A node
+//! keeps them because its clock may have been wrong, and to know whose lease has ended.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -25,7 +26,7 @@ pub(super) struct Shelf(Arc<BTreeMap<Slot, Shelved>>);
 #[derive(Debug, Clone)]
 struct Shelved {
     record: SignedRecord,
-    /// The Unix times at which the roster holds the record.
+    /// The range of Unix times in which the record belongs in the roster.
     valid: Range<u64>,
 }
 
@@ -36,7 +37,8 @@ impl Shelf {
             RecordAction::Invite { key, .. } => (*key, None),
             _ => return,
         };
-        // When the clock goes back, a later record in the slot is left over from an earlier error.
+        // Keep the newer record of a slot, unless the clock has gone back. In that case, the newer
+        // record is left over from an earlier clock error.
         if now >= valid.start && self.0.get(&slot).is_some_and(|it| it.record.time > record.time) {
             return;
         }
@@ -49,14 +51,15 @@ impl Shelf {
         all.insert(slot, Shelved { record, valid });
     }
 
-    /// Removes and returns the records that are valid at `now`, with the invitations that they need.
+    /// Removes and returns the records that are valid at `now`, with the invitations that they
+    /// need.
     pub(super) fn take_valid(&mut self, now: u64) -> Vec<SignedRecord> {
         let valid = self.0.iter().filter(|(_, it)| it.valid.contains(&now));
         let slots: Vec<_> = valid.flat_map(|(slot, _)| [*slot, (slot.0, None)]).collect();
         slots.into_iter().filter_map(|slot| self.take(slot)).collect()
     }
 
-    /// Returns the times around `now` at which no record becomes valid.
+    /// Returns the range of Unix times around `now` in which no shelved record is valid.
     pub(super) fn stable_around(&self, now: u64) -> Range<u64> {
         let ranges = || self.0.values().map(|it| &it.valid);
         let start = ranges().map(|it| it.end).filter(|end| *end <= now).max();
@@ -65,7 +68,7 @@ impl Shelf {
     }
 
     /// Returns whether the join of `node` was dropped because the clock has gone back.
-    pub(super) fn has_early(&self, invitation: PublicKey, node: PublicKey, now: u64) -> bool {
+    pub(super) fn has_future_join(&self, invitation: PublicKey, node: PublicKey, now: u64) -> bool {
         self.0.get(&(invitation, Some(node))).is_some_and(|it| now < it.valid.start)
     }
 
@@ -82,7 +85,8 @@ impl Shelf {
         self.0.values().map(|it| &it.record)
     }
 
-    /// Returns the authors of the joins that have expired, each with the time at which it was dropped.
+    /// Returns the authors of the joins that have expired, each with the time at which it was
+    /// dropped.
     pub(super) fn lapsed(&self, now: u64) -> impl Iterator<Item = (PublicKey, u64)> {
         let ended = self.0.iter().filter(move |(_, it)| it.valid.end <= now);
         ended.filter_map(|((_, user), it)| Some(((*user)?, it.valid.end)))

@@ -1,4 +1,4 @@
-//! Derives members, invitations and revocations from the records that count.
+//! Derives members, invitations and revocations from the valid records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,11 +19,12 @@ use super::{
     retention,
 };
 
-/// Maximum number of exclusions that a keyring lists singly. Origin: half of what fits into one.
+/// Maximum number of exclusions that a keyring lists individually. Origin: it is half of the ids
+/// that fit into a keyring.
 const MAX_EXCLUSIONS: usize = 4000;
 
-/// The key of a `Revoke` record whose `kept` lists invitations that an operator has yet to close. It
-/// is no node's id. Earlier releases ignore that list.
+/// A marker key that is not the id of any node. In a `Revoke` record with this key, `kept` lists
+/// the invitations that an operator has yet to close. Earlier releases ignore that list.
 pub(super) static CLOSING: LazyLock<PublicKey> = LazyLock::new(|| marker([]));
 
 /// An admitted node.
@@ -100,7 +101,7 @@ pub struct Invite {
     kept: Option<BTreeSet<[u8; 32]>>,
     /// Whether a revocation has asked for its closure, without deciding which users stay.
     is_closing: bool,
-    /// Whether its record counts.
+    /// Whether its record is valid, given the removals of operators.
     is_valid: bool,
 }
 
@@ -128,13 +129,14 @@ impl Invite {
         }
     }
 
-    /// Returns whether the invitation refuses joins, but no operator has listed the users that stay.
+    /// Returns whether the invitation refuses joins, but no operator has listed the users that
+    /// stay.
     pub fn is_closing(&self) -> bool {
         self.is_closing && self.kept.is_none()
     }
 
-    /// Returns whether two nodes used a single-use invitation. Nothing tells the invited one from
-    /// the other, so it admits neither.
+    /// Returns whether two nodes used a single-use invitation. The invited node cannot be
+    /// distinguished from the other, so the invitation admits neither.
     fn is_reused(&self) -> bool {
         self.lease_secs.is_none() && self.users.len() > 1
     }
@@ -151,7 +153,8 @@ impl Invite {
     }
 }
 
-/// The meaning of a set of records. It does not depend on the time.
+/// The members, invitations and revocations that follow from a set of records. They do not depend
+/// on the current time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) authority: Authority,
@@ -159,27 +162,31 @@ pub(super) struct State {
     pub(super) former: BTreeMap<PublicKey, Former>,
     pub(super) invitations: BTreeMap<PublicKey, Invite>,
     pub(super) revoked: BTreeSet<PublicKey>,
-    /// The keys of the revocations that do not count, and of the closures of unknown invitations.
+    /// The keys that void revocations refer to, and the keys of unknown invitations that are marked
+    /// as closing.
     pub(super) contested: BTreeSet<[u8; 32]>,
     pub(super) disputed: BTreeMap<PublicKey, SignedRecord>,
     pub(super) names: ReservedNames,
-    /// The single-use invitations of the members that an operator has renamed or confirmed since.
+    /// For each member that an operator has renamed or admitted again, the single-use invitation by
+    /// which it first joined.
     pub(super) first_invitations: BTreeMap<PublicKey, PublicKey>,
     /// The Unix time at which each invited member has joined, by its own clock.
     pub(super) joined_at: BTreeMap<PublicKey, u64>,
     /// The members that have chosen a name which reads as the start of an id.
     hex_named: BTreeSet<PublicKey>,
-    /// The members that have chosen the name of an unused invitation, each with the Unix time at which
-    /// that expires. They keep the name, because earlier releases assign it to them too.
+    /// The members that have chosen the name of an unused invitation, each with the Unix time at
+    /// which that invitation expires. They keep the name, because earlier releases assign it to
+    /// them too.
     pub(super) held_names: BTreeMap<PublicKey, u64>,
     pub(super) exclusions: BTreeSet<PublicKey>,
     /// The keys of the reusable invitations.
     pub(super) reusable: BTreeSet<PublicKey>,
     /// The keys of the single-use invitations without a user.
     pub(super) unused: BTreeSet<PublicKey>,
-    /// The newest join of each node by each reusable invitation, under the node's id and the invitation's key.
+    /// The newest join of each node by each reusable invitation, under the node's id and the
+    /// invitation's key.
     pub(super) leases: BTreeMap<(PublicKey, PublicKey), SignedRecord>,
-    /// The Unix times at which no record has to be dropped.
+    /// The range of Unix times in which no record has to be dropped.
     pub(super) valid: Range<u64>,
 }
 
@@ -238,7 +245,7 @@ impl State {
         }
     }
 
-    /// Records an invitation. The first record of a key that counts defines it.
+    /// Records an invitation. If several records have the same key, the first valid one defines it.
     pub(super) fn add_invitation(&mut self, record: &SignedRecord) {
         let RecordAction::Invite { key, name, expires, lease_secs } = &record.action else {
             return;
@@ -288,7 +295,8 @@ impl State {
         }
     }
 
-    /// Admits the author of a join. Returns it if no operator chose its name.
+    /// Admits the author of a join. Returns the author's id if its name was not chosen by an
+    /// operator.
     pub(super) fn add_invited(&mut self, record: &SignedRecord) -> Option<PublicKey> {
         let RecordAction::Join { voucher, name } = &record.action else { return None };
         let (node, key) = (record.author, voucher.invitation());
@@ -322,7 +330,8 @@ impl State {
         }
         let (by, since) = (record.author, record.time);
         let member = Member { name, by, since, invitation: None, expires: None };
-        // The join of an ephemeral member expires, and with it the record of its invitation.
+        // Only a permanent member's invitation is remembered. The join of an ephemeral member
+        // expires, and with it the record of its invitation.
         let before = self.members.insert(node, member).filter(|it| it.expires.is_none());
         self.first_invitations.extend(before.and_then(|it| Some((node, it.invitation?))));
         Some(node)
@@ -359,7 +368,8 @@ impl State {
         self.names = ReservedNames::of(&self.members);
     }
 
-    /// Finds the members in `self_named` whose name belongs to an open invitation, or reads as an id.
+    /// Finds the members in `self_named` whose name belongs to an open invitation, or reads as an
+    /// id.
     pub(super) fn review_chosen_names(&mut self, self_named: BTreeSet<PublicKey>) {
         let unused = self.unused.iter().map(|key| &self.invitations[key]);
         for invite in unused.filter(|it| it.state(it.expires) == InviteState::Open) {
@@ -370,18 +380,18 @@ impl State {
             }
         }
         let hex_named: Vec<_> =
-            self_named.into_iter().filter(|it| self.ids_like(it).is_some()).collect();
+            self_named.into_iter().filter(|it| self.ids_matching_name(it).is_some()).collect();
         self.hex_named.extend(hex_named);
     }
 
     /// Returns the ids that start with a member's name.
-    fn ids_like(&self, node: &PublicKey) -> Option<RangeInclusive<[u8; 32]>> {
+    fn ids_matching_name(&self, node: &PublicKey) -> Option<RangeInclusive<[u8; 32]>> {
         names::ids_starting_with(self.members.get(node)?.name.as_deref()?)
     }
 
     /// Returns whether a member has chosen the start of another node's id as its name.
     pub(super) fn is_lookalike(&self, node: &PublicKey) -> bool {
-        self.hex_named.get(node).and_then(|it| self.ids_like(it)).is_some_and(|ids| {
+        self.hex_named.get(node).and_then(|it| self.ids_matching_name(it)).is_some_and(|ids| {
             let members = self.members.range::<[u8; 32], _>(ids.clone()).map(|(id, _)| id);
             let former = self.former.range::<[u8; 32], _>(ids).map(|(id, _)| id);
             members.chain(former).any(|id| id != node)
@@ -403,8 +413,9 @@ impl State {
         let reused = self.invitations.iter().filter(|(_, it)| it.is_reused());
         let removed = self.authority.ranks.keys().filter(|it| self.authority.is_removed(it));
         let demoted = removed.filter(|it| !self.revoked.contains(*it));
-        // These differ from a revocation of the same key, which may come before or after. Earlier
-        // releases also refuse every listed key, and a demoted operator is still a member.
+        // Reused invitations and demoted operators are listed by marker keys. A marker differs from
+        // a revocation of the same key, which may come before or after. Earlier releases also
+        // refuse every listed key, whereas a demoted operator is still a member.
         let markers = reused.map(|(key, _)| key).chain(demoted).map(|key| marker([key]));
         let all: BTreeSet<_> = self.revoked.iter().copied().chain(markers).collect();
         match all.len() > MAX_EXCLUSIONS {

@@ -390,7 +390,8 @@ fn name_in_a_rule_never_moves_to_a_guest() {
     }
 }
 
-/// Earlier releases assign the name to that member, and refuse announcements with any other owner.
+/// Earlier releases assign the name to the member that chose it, and refuse announcements in which
+/// any other node uses it.
 #[test]
 fn member_keeps_a_name_that_an_open_invitation_holds() {
     let mut roster = after(&office(), 1, &invite(50, Some("db"), None));

@@ -14,8 +14,8 @@ use crate::core::{
 const UNIX: u64 = 1_800_000_000;
 const T: Duration = Duration::from_secs(1000);
 const LEASE: u32 = 86_400;
-/// How long a neighbour with a small roster may have more records.
-const LAG: Duration = ROSTER_SYNC.batch_gap.saturating_mul(LAG_GAPS);
+/// The delay before a node with a small roster pulls from a neighbour that has more records.
+const LAG: Duration = ROSTER_SYNC.batch_gap.saturating_mul(BATCH_GAPS_BEFORE_PULL);
 
 fn key(seed: u8) -> SecretKey {
     SecretKey::from_bytes(&[seed; 32])
@@ -103,7 +103,7 @@ fn pair() -> (Node, Node) {
     (operator, member)
 }
 
-/// Returns an update of the operator with a record that it does not have.
+/// Returns an update with the operator's summary, and a new record that the operator does not have.
 fn pushing(operator: &Node, author: u8, action: RecordAction, time: u64) -> RosterUpdate {
     let summary = operator.secrets.summary();
     let record = SignedRecord::sign(summary.roster.unwrap(), action, time, &key(author)).unwrap();
@@ -241,7 +241,7 @@ fn flood_of_batches_is_not_verified() {
     let admission =
         |seed| pushing(&operator, 1, RecordAction::Admit { node: id(seed), name: None }, UNIX);
     let n_merged = (10..40).filter(|seed| member.receive(1, admission(*seed), T)).count();
-    assert_eq!(n_merged, VERIFIED.burst as usize);
+    assert_eq!(n_merged, VERIFICATION_RATE.burst as usize);
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn difference_is_pulled_late_while_records_keep_arriving() {
         member.requests(*now) == [SyncKind::Pull]
     });
     assert!(
-        (ROSTER_SYNC.max_difference..ROSTER_SYNC.max_difference + LAG)
+        (ROSTER_SYNC.max_pull_delay..ROSTER_SYNC.max_pull_delay + LAG)
             .contains(&(pulled.unwrap().1 - T))
     );
 }

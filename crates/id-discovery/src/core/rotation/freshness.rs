@@ -1,25 +1,28 @@
-//! Decides whether a node's copy of the roster is current, so that it may decide which members stay.
+//! Decides whether a node's copy of the roster is current. Only then may an operator close an
+//! invitation, which decides which of its members stay.
 //!
-//! A copy is current once it has equalled a member's, while the node reaches most members. It stays
-//! current until the node is isolated, is suspended, or has its clock set.
+//! A copy becomes current once it has been equal to another member's copy, and the node reaches
+//! most members. It stays current until the node is isolated or suspended, or its clock jumps.
 
 use std::time::Duration;
 
 use crate::core::{Now, roster::Currency};
 
-/// The longest interval between calls of [`Freshness::observe`]. Origin: a third of the minute within
-/// which a node recovers from a wrong clock.
+/// The longest interval between calls of [`Freshness::observe`]. Origin: a node should recover from
+/// a wrong clock within a minute, and this is a third of that.
 pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_secs(20);
-/// The least step of the clock that is noticed. Origin: NTP slews smaller errors.
-const MIN_STEP: Duration = Duration::from_secs(30);
+/// The smallest jump of the wall clock that is detected. Origin: NTP corrects smaller errors
+/// gradually.
+const MIN_CLOCK_JUMP: Duration = Duration::from_secs(30);
 /// A longer interval between two calls means that the process was stopped. Origin: a guess.
 const MAX_INTERVAL: Duration = Duration::from_secs(120);
-/// How long a node waits for most members. The missing ones may be laptops that are off. The node
-/// keeps waiting while a more senior operator is missing, so that only one side of a partition gives up.
-/// Origin: a guess; twenty times what a node needs to find the members that run.
-const MAJORITY_TIME: Duration = Duration::from_secs(600);
+/// How long a node waits to reach most members, before it considers its roster current anyway. The
+/// missing members may be laptops that are off. The node keeps waiting while a more senior operator
+/// is missing, so that only one side of a partition stops waiting. Origin: a guess; it is twenty
+/// times as long as a node needs to find the running members.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The other members that a node reaches, and the permanent ones that it misses.
+/// The number of other members that are present, and of permanent members that are missing.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Attendance {
     pub(crate) n_present: usize,
@@ -41,7 +44,7 @@ impl Freshness {
     pub(crate) fn observe(&mut self, is_isolated: bool, now: Now) -> bool {
         let has_jumped = self.observed_at.replace(now).is_some_and(|last| {
             let elapsed = now.mono.saturating_sub(last.mono);
-            elapsed > MAX_INTERVAL || now.unix.abs_diff(last.unix + elapsed) >= MIN_STEP
+            elapsed > MAX_INTERVAL || now.unix.abs_diff(last.unix + elapsed) >= MIN_CLOCK_JUMP
         });
         if has_jumped || is_isolated {
             (self.agreed_at, self.currency) = (None, Currency::MayBeStale);
@@ -65,7 +68,7 @@ impl Freshness {
     ) -> Currency {
         if let Some(agreed_at) = self.agreed_at.filter(|_| self.currency != Currency::Current) {
             let Attendance { n_present, n_missing, misses_senior } = attendance();
-            let has_waited = n_present > 0 && !misses_senior && now >= agreed_at + MAJORITY_TIME;
+            let has_waited = n_present > 0 && !misses_senior && now >= agreed_at + MAJORITY_TIMEOUT;
             if n_present > n_missing || has_waited {
                 self.currency = Currency::Current;
             }

@@ -1,8 +1,11 @@
-//! Decides the steps of a change of the secret: which topics the node is in, and how it links in each.
+//! Decides the steps of a change of the secret: which topics the node is in, and how it links in
+//! each.
 //!
-//! 1. A revocation *confines* the topics whose secret the revoked node may hold to the members.
-//! 2. The node enters the topic of a new secret, and proves that secret to its neighbours. Each link
-//!    is repeated there as soon as both ends have the secret, so no node has to join anew.
+//! 1. A revocation *confines* each topic whose secret the revoked node may hold: the topic then
+//!    admits only listed members.
+//! 2. The node enters the topic of a new secret, and proves that secret to its neighbours. As soon
+//!    as both ends of a link have the secret, they link in the new topic too, so no node has to
+//!    join anew.
 //! 3. It leaves the topic of a removed secret once no peer needs it, or else at a deadline.
 //!
 //! No step adds or removes a member: the [table and the failure
@@ -22,7 +25,7 @@ use crate::core::{
     timings::{HANDOVER, RECONNECT},
 };
 
-/// The secrets that a node has to follow.
+/// The secrets whose topics a node has to be in.
 #[derive(Debug, Clone)]
 pub(crate) struct Follow {
     /// The networks of the secret in use and of the accepted ones.
@@ -33,7 +36,8 @@ pub(crate) struct Follow {
     pub(crate) unsaved: BTreeSet<NetworkTag>,
     /// Whether this node is the first to have the keyring.
     pub(crate) is_news: bool,
-    /// The peer that has delivered the keyring, unless it is a neighbour that proves new secrets.
+    /// The peer that has delivered the keyring, from which the node requests a link in each new
+    /// topic. `None` for a neighbour that sends proofs of new secrets, since those create the link.
     pub(crate) source: Option<PublicKey>,
 }
 
@@ -55,7 +59,7 @@ struct Joined {
     removed_at: Option<Duration>,
     /// Since when no peer has needed the topic of a removed secret.
     vacated_at: Option<Duration>,
-    /// Paces the requests for links that proofs have not brought.
+    /// Paces the neighbour requests for links that the exchange of proofs has not created.
     requests: Backoff,
 }
 
@@ -176,7 +180,8 @@ impl Switch {
         }
     }
 
-    /// Proves a secret to a neighbour in another topic.
+    /// Proves the secret of topic `tag` to a neighbour that is not linked there yet, over its link
+    /// in another topic.
     fn prove(&self, tag: NetworkTag, peer: PublicKey, members: &mut Membership) {
         let joined = self.joined.iter().find(|it| it.tag() == tag && it.network.is_private());
         let is_needed = !members.is_linked_in(tag, &peer) && members.admits_in(tag, &peer);
@@ -185,7 +190,8 @@ impl Switch {
         }
     }
 
-    /// Requests missing links, and leaves the topics whose time has come.
+    /// Requests missing links, and leaves the topics of removed secrets once they are no longer
+    /// needed or their deadline has passed.
     pub(crate) fn poll(&mut self, members: &mut Membership, rng: &mut StdRng, now: Now) {
         if self.due().is_none_or(|due| now.mono < due) {
             return;
@@ -201,7 +207,8 @@ impl Switch {
             let is_last = std::mem::take(&mut is_newest);
             let is_vacated = !is_needed && (!is_last || members.has_moved());
             it.vacated_at = is_vacated.then(|| it.vacated_at.unwrap_or(now.mono));
-            // In a series of changes, the newest of the old topics lingers for all.
+            // After several changes in a row, only the most recently removed topic lingers. An
+            // older one is left as soon as no peer needs it and it has no neighbour's best link.
             let has_best_link =
                 members.neighbours().iter().any(|it| members.link_to(it) == Some(tag));
             let is_spare = !is_last && !has_best_link;
@@ -213,7 +220,8 @@ impl Switch {
                 }
                 None => now.mono < removed_at + HANDOVER.removed_for || members.is_filling(),
             };
-            // Peers that have followed a keyring need no leave, which would cost all a broadcast.
+            // If all peers have moved on with a keyring, no leave is sent. It is not needed, and
+            // every node would have to handle the broadcast.
             if !stays && (is_needed || !self.has_keyring) {
                 members.leave_topic(tag, now);
             }
@@ -226,9 +234,10 @@ impl Switch {
 }
 
 impl Joined {
-    /// Requests a link from a neighbour while the topic has few, since earlier releases do not respond
-    /// to a proof. Without any link it also tries another peer, which may have a secret that the
-    /// neighbours lack. The proofs for an overloaded node are probably in its own backlog.
+    /// Sends a neighbour request to a neighbour from another topic while this topic has few links,
+    /// since earlier releases do not respond to a proof. If the topic has no link, the node also
+    /// tries another peer, which may have a secret that the neighbours lack. An overloaded node
+    /// sends no request, because the neighbours' proofs are probably waiting in its own backlog.
     fn request_links(&mut self, members: &mut Membership, rng: &mut StdRng, now: Duration) {
         let (tag, n_links) = (self.tag(), members.heard_in(self.tag()).count());
         let is_promising = |peer: &PublicKey| {

@@ -12,7 +12,7 @@ use super::freshness::{Attendance, Freshness};
 use crate::core::{
     KeyringHint, Now, View,
     keyring::Secrets,
-    keyring_sync::{Company, KeyringSync, MAX_POLLED},
+    keyring_sync::{KeyringSync, MAX_POLLED, PeerCounts},
     roster_links::{RosterLinks, RosterUpdate},
     scale::LARGE,
     sync_queue::{SyncJob, SyncKind, SyncQueue},
@@ -29,11 +29,13 @@ pub(crate) struct Syncer {
     /// The peers of the previous run.
     remembered: Vec<EndpointAddr>,
     n_polls: u32,
-    /// The present peers that are or were neighbours, until they are asked as suspects.
+    /// The present peers that are or were neighbours. A former neighbour is removed when it becomes
+    /// a suspect and this node pulls from it.
     linked: BTreeSet<PublicKey>,
     freshness: Freshness,
     retry_at: Option<Duration>,
-    /// Whether a poll has found the node still without most of its peers, until [`Self::take_search`].
+    /// Whether peers were still missing at a repeated poll, so that the local network should be
+    /// searched. [`Self::take_search`] resets it.
     wants_search: bool,
     rng: StdRng,
 }
@@ -73,7 +75,7 @@ impl Syncer {
             KeyringHint::Has(peer, version) if version > secrets.version() => {
                 let can_wait = view.entries.len() > LARGE && self.links.has_updates();
 
-                let from = if can_wait { now + ROSTER_SYNC.neighbours_first } else { now };
+                let from = if can_wait { now + ROSTER_SYNC.neighbour_keyring_wait } else { now };
                 self.schedule.note(peer, version, view.entries.len(), from, self.rng.random());
             }
             KeyringHint::Has(..) => {}
@@ -106,7 +108,8 @@ impl Syncer {
         secrets: &Secrets,
         now: Duration,
     ) {
-        // A revoked node's table is empty, and the revocation may yet become void.
+        // A revoked node's table is empty, so remember this peer for later polls. The revocation
+        // may yet become void.
         if has_changed && secrets.revoking_roster().is_some() {
             self.remembered.retain(|it| it.id != job.peer.id);
             self.remembered.push(job.peer.clone());
@@ -121,7 +124,7 @@ impl Syncer {
         if theirs == secrets.summary() && secrets.is_listed(&job.peer.id, 0) {
             self.freshness.on_agreement(now);
         }
-        // The peer lacks something of this node's.
+        // The peer lacks some of this node's records or keyrings, so tell it to pull.
         if theirs != secrets.summary() && !self.links.notify(&job.peer.id) {
             self.queue.notify(job.peer, now);
         }
@@ -139,8 +142,9 @@ impl Syncer {
         }
     }
 
-    /// Follows the clock and the node's connection. Call it before each change of the roster, and at
-    /// least once in each review interval. Returns whether the secrets have to be settled.
+    /// Checks for clock jumps and isolation, and decides whether the roster is current. Call it
+    /// before each change of the roster, and at least once in each review interval. Returns whether
+    /// the caller has to run `Secrets::settle`.
     pub(crate) fn review(&mut self, secrets: &mut Secrets, view: &View, now: Now) -> bool {
         let Some(roster) = secrets.roster().cloned() else {
             self.retry_while(secrets.has_lost_roster(), view, now.mono);
@@ -148,7 +152,8 @@ impl Syncer {
         };
         let (me, unix) = (secrets.me(), now.unix.as_secs());
         if self.freshness.observe(view.isolated, now) {
-            // A wrong clock has dropped records, and has made earlier pulls seem useless.
+            // A wrong clock may have dropped records, so pulls that brought nothing before may
+            // succeed now.
             self.queue.forget_differences();
             self.links.forget_reports();
             self.retry_at = Some(now.mono);
@@ -178,25 +183,26 @@ impl Syncer {
         is_operator && secrets.set_currency(self.freshness.currency(attendance, now.mono))
     }
 
-    /// Pulls from a random neighbour at intervals, while that `is_needed`.
+    /// Pulls from a random neighbour at intervals, for as long as `is_needed` is true.
     fn retry_while(&mut self, is_needed: bool, view: &View, now: Duration) {
         if self.retry_at.take_if(|at| now >= *at || !is_needed).is_some() && is_needed {
             let neighbour = view.neighbours.iter().copied().choose(&mut self.rng);
             self.unqueued.extend(neighbour.map(EndpointAddr::from));
         }
         if is_needed {
-            self.retry_at.get_or_insert(now + ROSTER_SYNC.unsure_interval);
+            self.retry_at.get_or_insert(now + ROSTER_SYNC.recovery_pull_interval);
         }
     }
 
-    /// Returns whether to search the local network for known peers. They may have moved to other
-    /// addresses, and to a secret under whose name this node does not look.
+    /// Returns whether to search the local network for known peers. They may have changed both
+    /// their addresses and their secret, and would then advertise an mDNS name that this node does
+    /// not query.
     pub(crate) fn take_search(&mut self) -> bool {
         std::mem::take(&mut self.wants_search)
     }
 
-    /// Pulls from some of the nodes that a search has found. A stranger could hand over the backdated
-    /// join of a revoked machine, so only known peers that are missing are asked.
+    /// Pulls from some of the nodes that a search has found. A stranger could hand over the
+    /// backdated join of a revoked machine, so only known peers that are missing are asked.
     pub(crate) fn on_found(&mut self, nodes: Vec<EndpointAddr>, secrets: &Secrets, view: &View) {
         let is_missed = |id: &PublicKey| {
             let is_known = secrets.is_listed(id, 0)
@@ -217,12 +223,13 @@ impl Syncer {
         now: Duration,
     ) {
         let n_present = if view.isolated { 0 } else { view.entries.len() };
-        // Only an operator changes the secret, so departed workers alone are no reason to poll.
+        // Only an operator changes the secret, so absent peers are no reason to poll while all
+        // operators are present.
         let is_here = |id: &PublicKey| *id == secrets.me() || view.entry(id).is_some();
         let has_operators = secrets.roster().is_some_and(|it| it.operators().iter().all(is_here));
         let n_absent = if has_operators { 0 } else { view.n_absent() };
-        let company = Company { n_present, n_absent };
-        self.schedule.observe(company, now, self.rng.random());
+        let peer_counts = PeerCounts { n_present, n_absent };
+        self.schedule.observe(peer_counts, now, self.rng.random());
         let random = self.rng.random();
         let neighbour = || view.neighbours.iter().copied().choose(&mut self.rng);
         self.unqueued.extend(self.schedule.take_peer(now, random, neighbour).map(Into::into));
@@ -245,12 +252,14 @@ impl Syncer {
         }
     }
 
-    /// Asks each suspect that has closed its link to this node, since it may have revoked this node.
-    /// Nodes that are revoked together keep each other from being isolated, and would otherwise
-    /// report the members as lost before they learn why.
+    /// Pulls from each suspect that has closed its link to this node, since it may have revoked
+    /// this node. Nodes that are revoked together stay connected to each other, so they are not
+    /// isolated. They would otherwise report the members as lost before they learn of the
+    /// revocation.
     fn ask_unlinked_suspects(&mut self, view: &View) {
         self.linked.extend(&view.neighbours);
-        // A sponsor has been linked to most members, and this runs for each view and each request.
+        // Skip the scan if possible. This runs for each view and each request, and on a node that
+        // has sponsored many joins, `linked` holds most members.
         if !view.has_suspects() && self.linked.len() <= view.entries.len() {
             return;
         }
@@ -292,8 +301,8 @@ impl Syncer {
         jobs
     }
 
-    /// Polls `n` of the bootstrap peers and formerly known peers. While the node hears some peers,
-    /// it prefers the others.
+    /// Polls `n` of the bootstrap peers and formerly known peers. The peers that the node does not
+    /// hear are preferred.
     fn poll_known(&mut self, n: usize, secrets: &Secrets, view: &View, bootstrap: &[EndpointAddr]) {
         // A newcomer's saved peers are those of its sponsor, whose keyring it has just received.
         let is_newcomer = self.remembered.len() > LARGE
@@ -308,10 +317,12 @@ impl Syncer {
         let mut peers: Vec<_> = named.chain(known(view)).collect();
         let mut seen = BTreeSet::from([view.own.node_id]);
         peers.retain(|peer| seen.insert(peer.id) && !secrets.is_revoked(&peer.id));
-        // An inviter is asked at the start even if it is heard, because it names its operators.
+        // At the start, bootstrap peers such as the inviter are polled even if the node hears them,
+        // because their responses list the operators.
         let is_first = |peer: &EndpointAddr| n == MAX_POLLED && bootstrap.contains(peer);
         let is_heard = |peer: &EndpointAddr| !view.isolated && view.entry(&peer.id).is_some();
-        // Each request takes a handshake. Neighbours report whatever the announcements do not.
+        // Each request costs a handshake, so a peer that the node hears may be skipped unless it
+        // announces a newer keyring. Neighbours report all other changes.
         let has_news = |peer: &EndpointAddr| {
             view.entry(&peer.id).and_then(|it| it.announcement.keyring()) > Some(secrets.version())
         };

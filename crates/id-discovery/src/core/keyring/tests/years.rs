@@ -1,8 +1,10 @@
-//! Seeded histories of a roster that span a year each, with the production `Secrets` and `Freshness`.
+//! Seeded histories of a roster that span a year each, with the production `Secrets` and
+//! `Freshness`.
 //!
-//! A hub always runs. A second operator, a server and some workers are off for months, and the first
-//! two may be cut off or restored from a backup. Clocks jump, files are damaged, and invitations expire
-//! and are replaced. The rules of docs/reference/roster.md are checked after each day.
+//! A hub always runs. A second operator, a server and some workers are off for months, and the
+//! first two may be cut off or restored from a backup. Clocks jump, files are damaged, and
+//! invitations expire and are replaced. The rules of docs/reference/roster.md are checked after
+//! each day.
 
 mod machine;
 
@@ -142,7 +144,8 @@ impl<'a> History<'a> {
         };
         assert!(self.machines[HUB].change(&invite, self.now));
         for worker in WORKERS {
-            // The others keep their old invitation, as long as they can.
+            // Two thirds of the workers get the new invitation. The others keep using their old one
+            // for as long as they can.
             if self.rng.random_ratio(2, 3) {
                 self.coverage.moves += usize::from(self.machines[worker].is_running());
                 self.machines[worker].give(&self.invitation, self.now);
@@ -197,7 +200,8 @@ impl<'a> History<'a> {
         self.require(is_whole, "rule 3: damage changes neither the network nor its secret", at);
     }
 
-    /// Sets the clock of one machine or of all, and corrects it after 70 s.
+    /// Sets the clock of one machine, or of all, to a wrong time. Then corrects it, and lets 70 s
+    /// pass.
     fn misdate(&mut self, only: Option<usize>) {
         self.exchange();
         self.coverage.clock_errors += 1;
@@ -250,7 +254,7 @@ impl<'a> History<'a> {
         }
         let before = self.members();
         self.exchange();
-        // The hub is current after this time, however many members are off.
+        // After this time, the hub considers its roster current, however many members are off.
         for _ in 0..7 {
             self.wait(100);
         }
@@ -326,8 +330,8 @@ fn run(seeds: impl Iterator<Item = u64>) {
 
 #[test]
 fn members_stay_for_a_year() {
-    // In 630, all clocks are wrong on two days in a row. In 688, a wrong clock shows a lease as ended,
-    // but not yet for long enough to drop its record.
+    // With seed 630, all clocks are wrong on two days in a row. With seed 688, a wrong clock shows
+    // a lease as ended, but not yet for long enough to drop its record.
     run((0..20).chain([630, 688]));
 }
 

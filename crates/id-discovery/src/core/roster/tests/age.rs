@@ -4,8 +4,8 @@ use super::*;
 
 const LATER: u64 = NOW + 3 * DAY as u64;
 
-/// Returns the roster of a laptop that knew the worker 7, and the network's roster three days later.
-/// The worker 8 has joined meanwhile, and the invitation 50 by operator 3 has expired.
+/// Returns the roster of a laptop that knew the worker 7, and the network's roster three days
+/// later. The worker 8 has joined meanwhile, and the invitation 50 by operator 3 has expired.
 fn stale_and_current() -> (Roster, Roster) {
     let mut stale = joined(&after(&office(), 3, &invite(50, None, Some(DAY))), 50, 7, NOW).unwrap();
     let mut current = joined(&stale, 50, 8, NOW).unwrap();

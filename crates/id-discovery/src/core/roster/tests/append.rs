@@ -4,7 +4,8 @@ use rand::{RngExt, seq::IndexedRandom};
 
 use super::*;
 
-/// Returns a record about few nodes, invitations and names, so that records often conflict.
+/// Returns a random record. It draws on few nodes, invitations and names, so that records often
+/// conflict.
 fn random_record(roster: &Roster, rng: &mut StdRng, now: u64) -> SignedRecord {
     let (node, invitation) = (rng.random_range(2..30), rng.random_range(50..55));
     let (other, later) = (id(rng.random_range(2..30)), rng.random_range(60..70));

@@ -16,7 +16,7 @@ use crate::core::{
     keyring::{
         ActiveNetworks, PersistedSecrets, Refusal, Secrets, SigningKeys, history::SecretHistory,
     },
-    keyring_sync::{Company, KeyringSync},
+    keyring_sync::{KeyringSync, PeerCounts},
     roster::Roster,
     roster_links::RosterLinks,
     sync_queue::{SyncJob, SyncKind, SyncQueue},
@@ -44,7 +44,7 @@ struct Node {
     schedule: KeyringSync,
     queue: SyncQueue,
     links: RosterLinks,
-    /// Its networks, and which machines each admits.
+    /// The node's networks, each with the machines that it admits.
     networks: Vec<(NetworkTag, [bool; N_MACHINES])>,
     redial_at: Duration,
 }
@@ -340,7 +340,7 @@ impl World {
         if is_due {
             self.commit(at, None, before);
         }
-        // A ring, so that changes have to be forwarded.
+        // The neighbours form a ring, so that changes have to be forwarded.
         let after = present.partition_point(|peer| *peer < at);
         let ring = [after, after + present.len().saturating_sub(1)]
             .map(|n| present.get(n % present.len().max(1)));
@@ -351,8 +351,8 @@ impl World {
         let is_absent =
             |it: &usize| !present.contains(it) && !node.secrets.is_revoked(&self.ids[*it]);
         let absent: Vec<_> = known.iter().copied().filter(is_absent).collect();
-        let company = Company { n_present: present.len(), n_absent: absent.len() };
-        node.schedule.observe(company, now, self.rng.random());
+        let peer_counts = PeerCounts { n_present: present.len(), n_absent: absent.len() };
+        node.schedule.observe(peer_counts, now, self.rng.random());
         node.links.set_neighbours(&neighbours, &node.secrets, &mut node.queue, now);
         let mut n_polled = node.schedule.take_due_poll(now).unwrap_or(0);
         if now >= node.redial_at {

@@ -1,5 +1,5 @@
-//! One machine of a history: its node, its disk and its clock. Requests are instant, and times are true
-//! Unix times in seconds.
+//! One machine of a history: its node, its disk and its clock. Requests are instant, and times are
+//! true Unix times in seconds.
 
 use std::time::Duration;
 
@@ -223,7 +223,8 @@ impl Machine {
         }
     }
 
-    /// Reviews the currency of the roster. Returns whether that has changed anything.
+    /// Decides again whether the roster is current. Returns whether the roster or keyring changed
+    /// as a result.
     pub(super) fn review(&mut self, attendance: Attendance, now: u64) -> bool {
         let Some((secrets, freshness)) = &mut self.node else { return false };
         secrets.set_currency(freshness.currency(|| attendance, Duration::from_secs(now)))
