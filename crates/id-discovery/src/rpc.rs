@@ -55,7 +55,7 @@ use crate::{core::Counts, rpc::networks::Networks};
 const MAX_REQUESTS: usize = 16;
 /// Expected lifetime of a single-request connection. Origin: a response takes a few round trips,
 /// and iroh's path discovery only benefits connections that last seconds.
-const BRIEF: Duration = Duration::from_secs(1);
+const SINGLE_REQUEST_LIFETIME: Duration = Duration::from_secs(1);
 /// A connection's receive window. Origin: one request of maximum size on each stream.
 const RECEIVE_WINDOW: u32 = MAX_STREAMS * MAX_REQUEST_LEN as u32;
 
@@ -121,15 +121,17 @@ impl ProtocolHandler for Service {
 impl Service {
     /// Serves a connection that probably carries a single request.
     ///
-    /// A direct connection is registered with iroh only after [`BRIEF`], because iroh would start
-    /// path discovery immediately. A relayed one is registered at once, since it needs a direct
-    /// path.
+    /// A direct connection is registered with iroh only after [`SINGLE_REQUEST_LIFETIME`], because
+    /// iroh would start path discovery immediately. A relayed one is registered at once, since it
+    /// needs a direct path.
     pub(crate) async fn answer(&self, accepting: Accepting) -> Result<(), AcceptError> {
         let IncomingAddr::Ip(addr) = accepting.remote_addr() else {
             return self.accept(self.on_accepting(accepting).await?).await;
         };
         let connection = accepting.into_0rtt();
-        let first = async { timeout(BRIEF, connection.accept_bi()).await.ok().transpose() };
+        let first = async {
+            timeout(SINGLE_REQUEST_LIFETIME, connection.accept_bi()).await.ok().transpose()
+        };
         let first = self.callers.finish(first).await?;
         let is_authenticated = first.as_ref().is_some_and(|(_, recv)| !recv.is_0rtt());
         if !is_authenticated {
@@ -137,7 +139,7 @@ impl Service {
         }
         let caller = connection.remote_id()?;
         let register_later = async {
-            sleep(BRIEF).await;
+            sleep(SINGLE_REQUEST_LIFETIME).await;
             let _lasting = connection.handshake_completed().await;
             pending().await
         };

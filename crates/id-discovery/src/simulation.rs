@@ -54,8 +54,8 @@ type Id = usize;
 /// A gossip frame.
 type Message = Vec<u8>;
 
-/// Bytes that both ends send to open a link, and for a one-request connection. Origin: measured on
-/// loopback.
+/// Bytes that both ends send to open a link, and for a one-request connection. Origin: both were
+/// measured on loopback.
 const LINK_BYTES: u64 = 9_000;
 const REQUEST_BYTES: u64 = 8_000;
 /// Timeout of a dial to an unreachable peer.
@@ -70,7 +70,8 @@ enum SimEvent {
     Dialled { peer: Id, link: Option<u64> },
     /// A link has opened on the connection of another topic.
     Shared { peer: Id, link: u64 },
-    /// A handshake without a response is retransmitted, for a link or else for a probe.
+    /// A handshake that got no response is retransmitted. It is for a link if `is_link` is set, and
+    /// otherwise for a probe.
     Redial { peer: Id, is_link: bool, time_left: Duration },
     /// The peer has closed the link.
     Closed { peer: Id, link: u64 },
@@ -84,7 +85,8 @@ enum SimEvent {
     Probed { peer: Id, answer: membership::ProbeResult },
     /// A sync completes; `None` if the peer is unreachable.
     Synced { with: Id, response: Option<sync::Response> },
-    /// A request for tag sets is open until this time; `None` if the source is unreachable.
+    /// A request for tag sets reaches its source and stays open until `until`, which is `None` if
+    /// the source is unreachable.
     Tags { request: membership::TagRequest, until: Option<Duration> },
 }
 
@@ -122,7 +124,8 @@ pub(super) struct Counts {
     pub(super) bytes: u64,
     /// Connections opened for links and requests.
     pub(super) connections: u64,
-    /// Frames with a broadcast, and the broadcasts among them that were new to their receivers.
+    /// The number of received frames that carry a broadcast, and in `deliveries` the number of
+    /// those that were new to their receivers.
     pub(super) copies: u64,
     pub(super) deliveries: u64,
     /// `NeighborUp` events.
@@ -142,7 +145,8 @@ pub(super) struct Network {
     is_private: bool,
     /// Whether the decisions of all nodes are printed.
     is_traced: bool,
-    /// The number of each node's first event. Earlier ones were for a previous run.
+    /// The number of the first event of each node's current run. Events with lower numbers were
+    /// meant for a previous run, and are dropped.
     first_events: Vec<u64>,
     rng: StdRng,
     now: Duration,
@@ -162,7 +166,8 @@ pub(super) struct Network {
     isolated: Option<(Id, Id)>,
     /// Pairs in which the first node cannot dial the second, unless they have a link.
     undialable: HashSet<(Id, Id)>,
-    /// Until when such a pair can use the mapping of a connection in the other direction.
+    /// The time until which an undialable pair can connect anyway, through the NAT mapping of a
+    /// connection in the other direction.
     mappings: HashMap<(Id, Id), Duration>,
     /// Replaces the neighbour limit of nodes that start from now on.
     max_retained: Option<usize>,
@@ -417,7 +422,8 @@ impl World<'_> {
         Duration::from_micros(2_000 + mixed % 38_000)
     }
 
-    /// iroh sends a dial over the path of an open connection, which passes NATs and firewalls.
+    /// Returns whether this node can dial `peer`. An open connection makes that possible despite
+    /// NATs and firewalls, because iroh sends the dial over that connection's path.
     fn can_dial(&self, peer: Id) -> bool {
         let is_linked = || {
             self.network.are_linked(self.me, peer)
@@ -468,7 +474,8 @@ impl World<'_> {
         node.is_alive && node.topics().contains(&topic)
     }
 
-    /// Returns whether the peer is unreachable now, and the handshake is repeated later.
+    /// Schedules a retransmission of the handshake if the peer is unreachable now and enough of
+    /// `timeout` remains. Returns whether it has done so.
     fn redials(&mut self, peer: Id, is_link: bool, timeout: Duration) -> bool {
         let time_left = timeout.saturating_sub(MAX_PTO);
         let redials = !time_left.is_zero() && !self.can_dial(peer);

@@ -26,9 +26,10 @@ use crate::{
     store::data_dir::DataDir,
 };
 
-/// Default timeout for redeeming an invitation. Origin: that of `id-node join`.
+/// Default timeout for redeeming an invitation. Origin: `id-node join` has the same default.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest such timeout. Origin: an `Instant` cannot be arbitrarily far away.
+/// Maximum timeout for redeeming an invitation. Origin: the deadline is an `Instant`, which
+/// overflows if it lies too far in the future.
 const MAX_JOIN_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// A builder for [`Discovery`], returned by [`Discovery::builder`], [`Discovery::invited`] and
@@ -41,9 +42,10 @@ pub struct Builder {
     host: Option<ClaimedHost>,
     hosts: HostConfig,
     config: NodeConfig,
-    /// Its network is ignored in favour of that of `config`.
+    /// The secret settings. Their `network` field is ignored in favour of `config.network`.
     secrets: SecretSettings,
-    /// If set, it replaces the network of `config`.
+    /// An invitation to a roster, and the hosts that it names. If set, the node joins that roster's
+    /// network instead of `config.network`.
     roster: Option<(RosterInvitation, Vec<Seed>)>,
     join_timeout: Duration,
     expected_topic: Option<String>,
@@ -143,8 +145,8 @@ impl Builder {
         self
     }
 
-    /// Makes [`spawn`](Self::spawn) fail unless the network has this name. An invitation to a roster
-    /// is redeemed before the name is known.
+    /// Makes [`spawn`](Self::spawn) fail unless the network has this name. An invitation to a
+    /// roster does not contain the name, so it is redeemed even if the check then fails.
     pub fn expect_topic(mut self, topic: &str) -> Self {
         self.expected_topic = Some(topic.to_owned());
         self
@@ -170,7 +172,8 @@ impl Builder {
         self
     }
 
-    /// Omits the warning that names an endpoint preset, for callers whose users have settings instead.
+    /// Suppresses the warning that the endpoint cannot use the network's hubs. That warning
+    /// recommends an endpoint preset, which does not help users who can only change settings.
     #[doc(hidden)]
     pub fn without_preset_advice(mut self) -> Self {
         self.warns_of_hubs = false;
@@ -278,8 +281,8 @@ impl Builder {
     /// Sets about how long a node may be unresponsive before it is reported lost: from one second,
     /// for one rack, to ten minutes, for mobile links. The default is 5 s.
     ///
-    /// The node announces its value, and two nodes treat each other by the longer of theirs. Packet
-    /// loss, delays and simultaneous failures extend the wait.
+    /// The node announces its timeout, and each pair of nodes uses the longer of their two
+    /// timeouts. Packet loss, delays and simultaneous failures extend the wait.
     pub fn failure_timeout(mut self, timeout: Duration) -> Self {
         self.failure_timeout = timeout;
         self
@@ -343,7 +346,8 @@ impl Builder {
         if host.is_some() && !hosts.advertise.is_empty() {
             return Err(NodeError::AdvertiseOnJoin);
         }
-        // Bootstrap peers may stand in for members that have moved since the invitation was made.
+        // The search also tries the bootstrap peers, because the members named in the invitation
+        // may have moved since it was made.
         let mut search = Search {
             peers: config.bootstrap.clone(),
             hosts: hosts.clone(),

@@ -19,7 +19,8 @@ use crate::{
     },
 };
 
-// The first five are released, so cargo-semver-checks must see them.
+// The first five methods are part of a released API, so they are not hidden from
+// cargo-semver-checks.
 impl Discovery {
     /// Returns the latest snapshot of the membership.
     #[cfg_attr(not(semver_check), doc(hidden))]

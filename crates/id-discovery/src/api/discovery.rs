@@ -159,10 +159,11 @@ impl Discovery {
 
     /// Returns a builder for joining another network with the same endpoint and identity.
     ///
-    /// Each network has its own table, name, tags, access list and hubs, and this node reveals no member
-    /// of one network to another. Only the id of a peer that it dials before it lists it reaches the hubs
-    /// of all. [`Discovery::leave`] leaves only the network of its handle. An
-    /// endpoint that started as an [observer](Builder::observer) is one in every network.
+    /// Each network has its own table, name, tags, access list and hubs, and this node reveals no
+    /// member of one network to another. The one exception is a peer that this node dials before
+    /// the peer is in a table: the hubs of all networks learn that peer's id. [`Discovery::leave`]
+    /// leaves only the network of its handle. An endpoint that started as an
+    /// [observer](Builder::observer) is one in every network.
     pub fn join(&self, network: Network) -> Builder {
         Builder::new(self.endpoint().clone(), Some(self.0.claimed_host().clone()), network)
     }
@@ -172,8 +173,9 @@ impl Discovery {
         Builder::invited(self.endpoint().clone(), Some(self.0.claimed_host().clone()), invitation)
     }
 
-    /// Returns the peers that are currently present. Empty while this node is isolated, and after it
-    /// has [failed](Self::failed). Use [`Self::try_peers`] if a short list would do harm.
+    /// Returns the peers that are currently present. Empty while this node is isolated, and after
+    /// it has [failed](Self::failed). Use [`Self::try_peers`] if acting on an incomplete list would
+    /// do harm.
     pub fn peers(&self) -> impl Iterator<Item = Peer> + use<> {
         self.peers_in(self.view())
     }
@@ -350,9 +352,9 @@ impl Discovery {
     /// Joins an application gossip topic through the peers that match `is_member`, typically by a
     /// tag. Delivery is best effort, and a stalled neighbour blocks no topic.
     ///
-    /// Only peers in [`Discovery::peers`] that have proved the secret become neighbours in it.
-    /// They relay the messages of their
-    /// own neighbours, so all nodes should join in this way.
+    /// Only peers in [`Discovery::peers`] that have proved the secret become this node's neighbours
+    /// in the topic. Those peers forward the messages of their own neighbours, so all nodes should
+    /// join with this method.
     ///
     /// # Errors
     ///
@@ -415,15 +417,15 @@ impl Discovery {
         self.0.knows(network)
     }
 
-    /// Returns whether the configured secret was replaced, so that a start without the
-    /// [data directory](Builder::data_dir) would miss the network.
+    /// Returns whether the network has replaced the configured secret. If so, the node could not
+    /// rejoin after a restart without its [data directory](Builder::data_dir).
     pub fn is_secret_replaced(&self) -> bool {
         self.0.is_configured_replaced()
     }
 
     /// Replaces the configured secrets and operators of a private network, to change the secret
-    /// without an operator's node. A secret that was replaced stays so. If cancelled, the change may
-    /// or may not have been applied.
+    /// without an operator's node. Configuring a secret that the network has already replaced does
+    /// not bring it back into use. If cancelled, the change may or may not have been applied.
     ///
     /// While another handle of the endpoint is in the new network, this one stays in its old one and
     /// retries. [`Discovery::networks`] shows the result.

@@ -31,7 +31,8 @@ pub(super) enum Kind {
 }
 
 impl Invitation {
-    /// Returns the name of the network, unless it has a roster: its members send the name.
+    /// Returns the name of the network, or `None` for an invitation to a roster. In that case the
+    /// node learns the name from a member when it joins.
     pub fn topic(&self) -> Option<&str> {
         self.network().map(Network::topic)
     }
@@ -91,7 +92,8 @@ impl FromStr for Invitation {
                 Ok(Self(Kind::Secret { network, inviters: peers }))
             }
             (_, Ok(_)) => Err(invalid("not an invitation: make one with `id-cli invite`".into())),
-            // The other error may quote the text, which may be a secret.
+            // Return the first parser's error, because the second parser's error may quote the
+            // input, which may be a secret.
             (Err(error), Err(_)) => Err(error),
         }
     }

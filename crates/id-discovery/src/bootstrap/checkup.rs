@@ -58,11 +58,11 @@ pub struct LocalNetworkCheck {
     pub summary: MdnsCheck,
     /// The members that responded.
     pub peers: Vec<EndpointAddr>,
-    /// Whether the check's own multicast query looped back. If not, a local firewall drops UDP port
+    /// Whether the check received its own multicast query. If not, a local firewall drops UDP port
     /// 5353.
     pub hears_itself: bool,
-    /// The number of other private networks on other machines of the link. Releases older than
-    /// this field are not counted.
+    /// The number of other private networks that have nodes on other machines of the local network.
+    /// Nodes of releases that predate this field are not counted.
     pub n_other_private: usize,
     /// Whether the public network has nodes on the link. Always `false` if it is the checked
     /// network.

@@ -1,9 +1,10 @@
 //! The bootstrap channel for the mainline DHT: nodes publish records and poll for those of others.
 //!
-//! Records and their keys come from distributed-topic-tracker, so its peers and ours find each
-//! other. The loop is our own, and faster: [`search`](mod@search) acts on the first record as it
-//! arrives, polls often while the node has no neighbours, and later polls to merge partitions. This
-//! module performs the search's effects, and never blocks on a slow DHT.
+//! Records and their keys come from distributed-topic-tracker, so nodes that use that crate and
+//! nodes that use this one find each other. The polling loop is this crate's own, and is faster:
+//! [`search`](mod@search) acts on the first record as it arrives, polls often while the node has no
+//! neighbours, and later polls to merge partitions. This module performs the search's effects, and
+//! never blocks on a slow DHT.
 
 mod client;
 mod connector;
@@ -51,8 +52,8 @@ use crate::{
     net::{AnnounceAddrs, Clock},
 };
 
-/// Maximum number of concurrent address lookups. Origin: the peers of one poll; further ones wait
-/// for the next poll.
+/// Maximum number of concurrent address lookups. Origin: this covers all peers that one poll can
+/// yield. Further peers wait for the next poll.
 const MAX_RESOLVING: usize = MAX_AUTHORS + MAX_NAMED;
 
 /// A function that looks up a peer's addresses and asks the overlay to join it. It ends within
@@ -85,7 +86,8 @@ fn start(dht: Dht, resolver: Resolver, state: watch::Sender<String>) -> impl Fut
     // One future per peer, so that a slow lookup does not delay the others.
     let storage = dht.clone();
     let resolve = move |peer| {
-        // Only a holder of the secret can write a record.
+        // Only a holder of the secret can write a record, so a peer that a record names is known to
+        // be in the topic.
         resolver.context.evidence.note_in_topic(peer, &resolver.context.network);
         resolver.clone().resolve(Source::Dht, vec![peer], dht.line().query_timeout()).boxed()
     };
@@ -146,7 +148,9 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
             let due = self.clock.instant(self.search.next_due());
             let event = tokio::select! {
                             changed = view.changed() => match changed {
-                                // A record names neighbours, and its readers send them the topic id.
+                                // Use only the view under this search's secret. The published
+                                // record names this node's neighbours, and its readers send this
+                                // secret's topic id to them.
             Ok(()) => match view.borrow_and_update().under(self.search.tag(), |_| false) {
                                     Some(view) => Event::View(view),
                                     None => continue,
@@ -227,7 +231,8 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
         match id.kind {
             SlotKind::Announced(number) => {
                 let announced = self.storage.announce(self.records.info_hash(id.minute), number);
-                // Announce only after the write, so that readers of the number find the record.
+                // Announce the slot's number only after the write, so that a node that reads the
+                // announcement finds the record.
                 published.and_then(|()| announced.map_err(PublishError::Failed)).boxed()
             }
             SlotKind::Tracker | SlotKind::Connected | SlotKind::Isolated => published,

@@ -38,10 +38,11 @@ use crate::{
     net::{Context, Interfaces, KeyringHints, announce::most_useful, interfaces::NameServers},
 };
 
-/// Maximum number of times that records widen the address policy. Origin: a guess; a network has
-/// few private ranges.
+/// Maximum number of times that addresses from DNS records may widen the address policy. Origin: a
+/// guess; a network has few private address ranges.
 const MAX_POLICY_CHANGES: usize = 64;
-/// Maximum number of distinct warnings. Origin: a guess; the status line stays current after that.
+/// Maximum number of distinct warnings that are logged. Origin: a guess; the status line still
+/// shows current problems after the limit is reached.
 const MAX_WARNINGS: usize = 16;
 
 /// Timeout of the address lookup for an id. Origin: a working DHT responds within a second, and the
@@ -92,7 +93,7 @@ struct Driver {
     lookup: Lookup,
     schedule: Schedule,
     tasks: JoinSet<Outcome>,
-    /// The peers that the names currently lead to.
+    /// The peers that the configured names and addresses currently resolve to.
     peers: BTreeMap<PublicKey, EndpointAddr>,
     warnings: BTreeSet<String>,
     n_policy_changes: usize,
@@ -126,7 +127,8 @@ impl Driver {
                     Ok(Outcome::Lookup(query, result)) => self.on_lookup(&query, result),
                     Ok(Outcome::Probe(addr, result)) => self.on_probe(addr, result),
                     Ok(Outcome::Located) => {}
-                    // The schedule would wait for the result forever, so the channel restarts.
+                    // The schedule would wait forever for the result of a panicked task, so
+                    // propagate the panic, which restarts the channel.
                     Err(error) => if let Ok(panic) = error.try_into_panic() {
                         resume_unwind(panic)
                     },
@@ -166,7 +168,8 @@ impl Driver {
         }
     }
 
-    /// Applies new bootstrap settings, which have also reset the address policy.
+    /// Applies new bootstrap settings. The change has also reset the address policy, so all peers
+    /// are submitted again.
     fn reconfigure(&mut self, queries: BTreeSet<Query>) {
         self.schedule.set_queries(queries);
         self.n_policy_changes = 0;
@@ -249,7 +252,7 @@ impl Driver {
         }
     }
 
-    /// Allows announced addresses in the ranges of `peer`, as for a configured peer.
+    /// Widens the address policy to the address ranges of `peer`, as is done for a configured peer.
     fn open_policy(&mut self, peer: &EndpointAddr) {
         let context = &self.resolver.context;
         let has_changed = self.n_policy_changes < MAX_POLICY_CHANGES
@@ -282,7 +285,7 @@ async fn identify(
     let id = match kind {
         ProbeKind::Full => probe::node_key(context, addr).await?,
         ProbeKind::Busy => probe::server_key(&context.endpoint, addr).await?,
-        ProbeKind::BriefKey => probe::server_key_briefly(&context.endpoint, addr).await?,
+        ProbeKind::BriefWithoutKnock => probe::server_key_briefly(&context.endpoint, addr).await?,
         ProbeKind::Brief => probe::node_key_briefly(context, addr).await?,
     };
     if id == context.endpoint.id() || is_member_at(context, &id, addr) {

@@ -48,10 +48,10 @@ const INTERFACE_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum interval between query restarts caused by isolation. Origin: a flapping network must not
 /// cause constant queries.
 const MIN_RESTART_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum number of remembered peers. Origin: the overlay tries no more.
+/// Maximum number of remembered peers. Origin: the overlay tries no more candidates than this.
 const MAX_FOUND: usize = 64;
-/// Maximum delay of the response to a service enumeration. Origin: RFC 6762, 6; the first response
-/// suppresses those of the other members.
+/// Maximum delay of the response to a service enumeration. Origin: RFC 6762, section 6. The delay
+/// lets the first member's response suppress those of the other members.
 const MAX_ENUMERATION_DELAY: Duration = Duration::from_millis(500);
 /// Time after which a silent peer is forgotten. Origin: three record TTLs, since refreshes can be
 /// lost.
@@ -143,7 +143,8 @@ pub(crate) async fn listen(
             datagram = sockets.recv() => {
                 let is_own = datagram.from.ip() == datagram.link.ip;
                 hears_itself |= is_own;
-                // A second daemon on this machine is in another network on purpose.
+                // Ignore services on this machine: a second daemon here is in another network on
+                // purpose.
                 services.extend(packet::services(&datagram.bytes).into_iter().filter(|_| !is_own));
                 if let Some(Received::Answer(peers)) = packet::read(&datagram.bytes, &service) {
                     let others = peers.into_iter().filter(|(id, _)| Some(*id) != except);
@@ -333,7 +334,8 @@ impl Driver {
     }
 }
 
-/// Sends the query and the response that are due on `socket`. The response needs `answer`.
+/// Sends the query and the response that are due on `socket`. No response is sent if `answer`, the
+/// node's id and addresses, is `None`.
 fn send_due(
     socket: &mut MulticastSocket<Timing>,
     now: Duration,

@@ -254,10 +254,11 @@ impl AppTopics {
     }
 }
 
-/// Number of neighbours below which more peers are joined. Origin: as in the membership topic.
+/// Number of neighbours below which more peers are joined. Origin: the membership topic uses the
+/// same threshold.
 const FEW_NEIGHBOURS: usize = 3;
-/// Maximum number of peers per join attempt. Origin: [`FEW_NEIGHBOURS`].
-const MAX_JOINED: usize = 3;
+/// Maximum number of peers per join attempt. Origin: one attempt can then reach [`FEW_NEIGHBOURS`].
+const MAX_PEERS_PER_JOIN: usize = 3;
 
 /// Selector of the peers through which an application topic is joined.
 #[derive(Debug)]
@@ -294,11 +295,13 @@ impl JoinSelector {
 
     /// Returns whether `peer` may be a neighbour.
     pub(super) fn admits(&self, peer: &PublicKey) -> bool {
-        // The table keeps a peer for a while after the node has stopped serving its secret.
+        // Check the accepted networks and not just the table, which keeps a peer for a while after
+        // this node has stopped serving the peer's secret.
         self.audience == Audience::Open || self.networks.borrow().iter().any(|it| it.lists(peer))
     }
 
-    /// Returns the request for a proof of the secret, if a link to `peer` still needs one.
+    /// Returns a future that requests a proof of the secret from `peer` and resolves to whether it
+    /// succeeded. Returns `None` if a link to `peer` needs no further proof.
     pub(super) fn missing_proof(&self, peer: PublicKey) -> Option<BoxFuture<'static, bool>> {
         let mut networks = self.networks.borrow().clone();
         networks.retain(|it| it.access.admits(&peer));
@@ -309,8 +312,8 @@ impl JoinSelector {
         Some(stream::iter(networks).any(proves).boxed())
     }
 
-    /// Returns peers to join if neighbours are few, and the backoff has expired or more peers
-    /// match.
+    /// Returns peers to join if the topic has too few neighbours, and either the backoff has
+    /// expired or the number of matching peers has grown.
     pub(super) fn select(
         &mut self,
         neighbours: &super::mesh::Neighbours,
@@ -335,7 +338,7 @@ impl JoinSelector {
         let is_reachable = |peer: &PublicKey| view.neighbours.contains(peer);
         let reachable = others.clone().filter(is_reachable).choose(&mut rand::rng());
         let random =
-            others.filter(|it| Some(*it) != reachable).sample(&mut rand::rng(), MAX_JOINED);
-        reachable.into_iter().chain(random).take(MAX_JOINED).collect()
+            others.filter(|it| Some(*it) != reachable).sample(&mut rand::rng(), MAX_PEERS_PER_JOIN);
+        reachable.into_iter().chain(random).take(MAX_PEERS_PER_JOIN).collect()
     }
 }

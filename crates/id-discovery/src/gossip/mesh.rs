@@ -49,17 +49,17 @@ use crate::core::{
     scale::MeshPolicy,
 };
 
-/// Number of neighbours that a node needs. Origin: the active view less two; broadcasts reach all
-/// nodes with three.
+/// Number of neighbours that a node needs. Origin: broadcasts reach all nodes if each has three,
+/// which is two fewer than the size of the active view.
 const MIN_NEIGHBOURS: usize = 3;
-/// Interval of HyParView's shuffle. Origin: each opens a connection, which at iroh-gossip's 60 s
-/// would be a third of the idle traffic. A node with few neighbours takes candidates from the peer
-/// table instead.
+/// Interval of HyParView's shuffle. Origin: each shuffle opens a connection, so at iroh-gossip's
+/// default of 60 s, shuffles would cause a third of the idle traffic. A node with few neighbours
+/// takes candidates from the peer table instead.
 const SHUFFLE_INTERVAL: Duration = Duration::from_secs(900);
 /// Debounce delay for notices. Origin: a guess; it bounds the traffic of a flapping neighbour.
 const NOTICE_DELAY: Duration = Duration::from_millis(50);
-/// How long after a ban the offender is expected back under another key. Origin: the length of the
-/// first ban.
+/// How long after a ban the mesh guards against the banned peer returning under another key.
+/// Origin: a peer's first ban lasts this long.
 const BAN_ALERT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy)]
@@ -67,7 +67,8 @@ pub(crate) struct Config {
     pub(crate) topic: TopicId,
     /// Whether only holders of a secret can become neighbours.
     pub(crate) is_private: bool,
-    /// Maximum number of neighbours beyond the active view. With zero, evictions are HyParView's.
+    /// Maximum number of neighbours that are retained beyond the active view. With zero, evicted
+    /// neighbours are disconnected as in plain HyParView.
     pub(crate) max_retained: usize,
     /// Whether the broadcasts are `GossipMessage`s rather than application messages.
     pub(crate) has_statements: bool,
@@ -79,8 +80,8 @@ impl Config {
         Self {
             topic,
             is_private,
-            // Origin: each dependent costs a hub 0.5 kB/s. In a public network, half of its 256
-            // links.
+            // Origin: each neighbour that depends on this node costs it 0.5 kB/s. In a public
+            // network, retained neighbours may take half of the node's 256 links.
             max_retained: if is_private { 512 } else { 128 },
             has_statements: true,
         }
@@ -90,7 +91,7 @@ impl Config {
 #[derive(Debug)]
 pub(crate) enum Input {
     Frame(PublicKey, InboundFrame),
-    /// A statement whose author is not in the peer table.
+    /// A frame with a membership broadcast whose author is not in the peer table.
     Newcomer(PublicKey, InboundFrame),
     Policy(MeshPolicy),
     Broadcast(Vec<u8>),
@@ -150,11 +151,13 @@ pub(crate) struct Mesh {
     policy: MeshPolicy,
     batches: Batches,
     grafts: GraftTimeouts,
-    /// The neighbours that are known to be eager peers. Only an event about a peer can make it lazy.
+    /// The neighbours that are known to be eager peers of Plumtree. Only a message from a peer or
+    /// its disconnection can make it lazy, so either removes it from this set.
     grafted: BTreeSet<PublicKey>,
     are_notices_scheduled: bool,
     alert_until: Duration,
-    /// Until when the announcements of listed peers bypass the batches.
+    /// The time until which announcements of peers in the table are forwarded at once instead of
+    /// being batched, because they may be refutations.
     urgent_until: Duration,
     epoch: Instant,
     /// The time of the current input, since `epoch`.
@@ -228,8 +231,9 @@ impl Mesh {
             }
             Input::Notify(peer, notice) => self.outputs.push(Output::Send(peer, notice.to_frame())),
             Input::RequestNeighbour(peer, _) if self.neighbours.contains(&peer) => {}
-            // The state machine only sends requests to peers of its own choice, so this bypasses
-            // it. It handles the response as an incoming request.
+            // iroh-gossip's state machine sends `Neighbor` requests only to peers of its own
+            // choice, so this request bypasses it. The state machine treats the response as an
+            // incoming request.
             Input::RequestNeighbour(peer, priority) => {
                 let request = wire::neighbour_request(priority, &self.own_addrs);
                 self.outputs.extend(request.map(|frame| Output::Send(peer, frame)));
@@ -238,7 +242,8 @@ impl Mesh {
                 self.on_disconnected(peer);
                 self.skip_needless_refill();
             }
-            // The state machine drops its connection entry only on a message from a non-neighbour.
+            // The state machine drops its connection entry for a peer only when that peer sends a
+            // message as a non-neighbour, so inject an empty one.
             Input::Forget(peer) => {
                 self.inject(peer, &wire::EMPTY_SHUFFLE_REPLY);
                 self.withdraw_request();
@@ -256,7 +261,8 @@ impl Mesh {
             Input::PeerBanned => self.alert_until = now + BAN_ALERT,
             Input::Timer(Timer::Protocol(timer)) => {
                 self.step(InEvent::TimerExpired(timer));
-                // A request that has timed out is followed by another.
+                // When a `Neighbor` request times out, the state machine sends another, which must
+                // be limited too.
                 self.limit_refill();
             }
             Input::Timer(Timer::Notices) => self.send_notices(),
@@ -318,13 +324,16 @@ impl Mesh {
                 }
             }
             (true, Notice::Pace { is_slow }) => self.neighbours.set_pace(&peer, is_slow),
-            // A request and a `Disconnect` have crossed. The peer would report this node as silent.
+            // The peer considers this node a neighbour, because a `Neighbor` request and a
+            // `Disconnect` have crossed. Disconnect again, or the peer would report this node as
+            // silent.
             (false, Notice::Degree(_)) => {
                 self.outputs.push(Output::Send(peer, wire::DISCONNECT.to_vec()));
             }
             (false, Notice::Full) => {
-                // Only the caller's backoff may retry. The state machine drops a live peer from its
-                // passive view at the second disconnection.
+                // Keep the state machine from retrying this peer, since retries are up to the
+                // caller's backoff. It removes a live peer from its passive view only at the second
+                // disconnection, so report two.
                 self.step(InEvent::PeerDisconnected(peer));
                 self.step(InEvent::PeerDisconnected(peer));
                 self.outputs.push(Output::Notice(peer, Notice::Full));
@@ -396,7 +405,8 @@ impl Mesh {
             self.grafted.remove(peer);
         }
         let outs: Vec<_> = self.state.handle(event, self.epoch + self.now, None).collect();
-        // The state machine forwards a new broadcast before it reports it.
+        // The state machine emits the forwarded copies of a new broadcast before the `Received`
+        // event. Start the trial first, so that it can withhold those copies.
         if let Some(OutEvent::EmitEvent(_, proto::Event::Received(it))) = outs.last()
             && matches!(it.scope, DeliveryScope::Swarm(_))
         {
@@ -423,8 +433,8 @@ impl Mesh {
     fn perform(&mut self, out: OutEvent<PublicKey>) {
         match out {
             OutEvent::SendMessage(peer, message) => match wire::write(&message) {
-                // The `Disconnect` is dropped. The `ShuffleReply` before it is sent, since it may
-                // give the neighbour other links.
+                // A retained neighbour is not sent the `Disconnect`. It does get the preceding
+                // `ShuffleReply`, which may help it to find other neighbours.
                 Some(frame) if wire::is_last(&frame) && self.neighbours.is_retained(&peer) => {}
                 Some(frame) if frame == wire::PRUNE && self.policy.is_surging() => {}
                 Some(frame) => {
@@ -485,8 +495,9 @@ impl Mesh {
             .for_each(|(peer, it)| self.send_batched(peer, Item::Other(it.to_frame())));
     }
 
-    /// Tests the spare links with a new broadcast, if a trial is due. Trials pause after a ban, and
-    /// in a handover, where they would delay the only announcement of a peer.
+    /// Uses a new broadcast to test whether the spare links are redundant, if a trial is due. No
+    /// trial starts shortly after a ban, or during the handover to a new secret, when it would
+    /// delay a peer's only announcement.
     fn start_trial(&mut self, content: &[u8], from: Option<PublicKey>) {
         let is_due = self.redundancy.is_due(self.now) && self.now >= self.alert_until;
         let is_urgent = self.config.has_statements && !wire::is_announcement(content);

@@ -16,12 +16,14 @@ use crate::core::{
 
 /// Maximum number of peers in a referral. Origin: a node needs three neighbours.
 pub(super) const MAX_REFERRALS: usize = 3;
-/// Maximum number of bytes that are decoded. Origin: the longest referral.
+/// Maximum number of bytes that are decoded for a notice other than a roster update. Origin: this
+/// is the length of the longest referral.
 const MAX_LEN: usize = 2 + MAX_REFERRALS * PublicKey::LENGTH;
 /// The first byte of [`Notice::Roster`], which may fill its frame.
 const ROSTER: u8 = 7;
-/// The cost of a notice whose queue all neighbours share, and in which one must not displace the
-/// news of its own revocation. Origin: 40 a second, twice the rate limit of `Sync`.
+/// The rate-limit cost of a notice that goes into a queue shared by all neighbours. A neighbour
+/// must not be able to fill that queue and so displace the news of its own revocation. Origin: this
+/// cost allows 40 notices a second, twice the rate limit of `Sync`.
 const SHARED_QUEUE_COST: u32 = 100;
 
 /// A message for one neighbour. Append only.
@@ -39,11 +41,13 @@ pub(crate) enum Notice {
     Pace { is_slow: bool },
     /// The digest of the sender's table.
     Digest(TableStatus),
-    /// The sender passes the receiver's join on in a large network, and may soon close this link.
+    /// The sender has forwarded the receiver's join in a large network, and may soon close this
+    /// link.
     Forwarded,
     /// The sender's roster and keyrings.
     Roster(RosterUpdate),
-    /// The sender has entered the network of another secret, which it proves.
+    /// The sender has joined the topic of another secret. The field proves that it holds that
+    /// secret.
     Entered(MembershipProof),
 }
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::notice::Notice;
 use crate::core::overlay::Priority;
 
-/// Maximum length of a frame, in bytes. Origin: iroh-gossip's `write_frame`.
+/// Maximum length of a frame, in bytes. Origin: iroh-gossip's `write_frame` rejects longer frames.
 pub(super) const MAX_FRAME: usize = proto::DEFAULT_MAX_MESSAGE_SIZE - 1;
 /// Maximum length of a peer's encoded addresses; longer ones are dropped. Origin: nine of the
 /// longest addresses and a relay take 440 bytes, and eight such peers fit into a frame.
@@ -123,7 +123,7 @@ pub(super) fn write(message: &Message) -> Option<Vec<u8>> {
 }
 
 /// Returns whether `frame` is a Plumtree message, which only neighbours should get. iroh-gossip
-/// remembers every sender of a broadcast, and would redial each for every later one.
+/// remembers every sender of a broadcast, and would redial each of them for every later broadcast.
 pub(crate) fn is_plumtree(frame: &[u8]) -> bool {
     frame.first() == Some(&1)
 }
@@ -158,7 +158,7 @@ pub(super) const QUIT: [u8; 4] = [0, 5, 0, 0];
 /// `Neighbor` of low priority, without addresses.
 pub(super) const LOW_PRIORITY_REQUEST: [u8; 4] = [0, 4, 1, 0];
 
-/// `Graft` of no content, which adds its sender to Plumtree's eager peers.
+/// A `Graft` without a message id, which only adds its sender to Plumtree's eager peers.
 pub(super) const GRAFT: [u8; 4] = [1, 2, 0, 0];
 
 /// `Prune`, the response to a duplicate.

@@ -1,7 +1,8 @@
 //! Address lookups for the endpoint, and a record of the paths to peers.
 //!
-//! A table may hold tens of thousands of peers that are never dialled, so their addresses are shared
-//! with the table. iroh's `MemoryLookup` would add two thirds to its memory.
+//! A table may hold tens of thousands of peers that are never dialled, so the address book shares
+//! their addresses with the table instead of copying them. iroh's `MemoryLookup` would increase the
+//! table's memory use by two thirds.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -82,8 +83,9 @@ impl AddressBook {
         }
     }
 
-    /// Adds a known peer's relays to its address, or else the `likely` one. iroh runs no lookup for a
-    /// peer that has dialled this node, so a connection to it would have no path to fall back on.
+    /// Adds the relays of a known peer to its address. If the peer has no relay, adds the `likely`
+    /// one. iroh runs no address lookup for a peer that has dialled this node, so without a relay,
+    /// a connection to that peer would have no fallback path.
     pub(crate) fn with_relays(
         &self,
         mut peer: EndpointAddr,
@@ -169,7 +171,8 @@ impl Drop for LookupGuard {
     }
 }
 
-/// Maximum number of peers in a [`CandidateBook`]. Origin: four times the results of one bootstrap channel.
+/// Maximum number of peers in a [`CandidateBook`]. Origin: this is four times the number of results
+/// of one bootstrap channel.
 const MAX_PEERS: usize = 256;
 
 /// The unauthenticated addresses that bootstrap channels have found, with eviction of the oldest.
@@ -259,7 +262,8 @@ impl Routes {
         self.lock().worked.get(peer).copied()
     }
 
-    /// Adds the address that worked last, unless there is no other: a lookup then finds newer ones.
+    /// Adds the address of the last direct handshake to `peer`. An empty `peer` is left unchanged,
+    /// so that the dial runs an address lookup, which may find newer addresses.
     pub(crate) fn with_last_addr(&self, mut peer: EndpointAddr) -> EndpointAddr {
         let worked = self.last_addr(&peer.id).filter(|_| !peer.is_empty());
         peer.addrs.extend(worked.map(TransportAddr::Ip));

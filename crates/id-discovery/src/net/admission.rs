@@ -1,11 +1,12 @@
-//! The admission rule of a private network: a peer gets nothing before it has shown that it belongs.
+//! The admission rule of a private network: a peer is sent nothing until it has shown that it is a
+//! member.
 //!
 //! - Tables and members-only connections need a proof of the secret: [`Context::prove`].
 //! - The topic id, and a table entry by this node's own dial or by an import, need that proof too,
 //!   unless the peer has the topic id already: [`Context::admit`].
 //!
-//! Being named by mDNS, the DNS or an administrator's import is no evidence, and neither is the
-//! network's tag, which is public.
+//! A peer is not trusted merely because mDNS, DNS or an administrator's import names it, or because
+//! it presents the network's tag, which is public.
 
 mod challenge;
 
@@ -22,13 +23,14 @@ use tracing::debug;
 
 use super::{Context, address_book::socket_of};
 
-/// Timeout of a proof. Origin: the timeout of a request.
+/// Timeout of a proof. Origin: it equals the timeout of a request.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of peers whose evidence is kept at least. Origin: a guess; a forgotten peer only has to
-/// prove the secret again.
+/// Minimum number of peers whose evidence of membership is remembered. Origin: a guess; a forgotten
+/// peer only has to prove the secret again.
 const MIN_KEPT: usize = 2048;
 
-/// The evidence that peers have given in one network. Clones share their state.
+/// The evidence of membership that peers have given in one network: proofs of the secret, and
+/// knowledge of the topic id. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Evidence(watch::Sender<Peers>);
 
@@ -49,8 +51,8 @@ impl Evidence {
         self.0.send_if_modified(|peers| peers.proven.insert(peer));
     }
 
-    /// Records that `peer` has the topic id of `network`: it has sent it, or a message in the topic
-    /// or a DHT record names it.
+    /// Records that `peer` knows the topic id of `network`, because the peer has sent that id, or
+    /// is named in a message of the topic or in a DHT record.
     pub(crate) fn note_in_topic(&self, peer: PublicKey, network: &Network) {
         if network.is_private() {
             self.0.send_if_modified(|peers| peers.in_topic.insert(peer));
@@ -128,7 +130,8 @@ impl Context {
             return Ok(());
         }
         match self.prove(peer).await {
-            // An earlier release behind a relay or an allow list has no way to prove the secret.
+            // A peer of an earlier release cannot prove the secret if it is behind a relay or has
+            // an allow list. It is admitted if the operator has configured its id.
             Err(FailKind::Unsupported) if self.is_configured(&peer) => Ok(()),
             result => result,
         }
@@ -165,7 +168,8 @@ pub(crate) async fn request_proof(
     timeout(challenge::TIMEOUT, Box::pin(challenged)).await.unwrap_or(Err(FailKind::Timeout))
 }
 
-/// A set of the last [`MIN_KEPT`] peers or more, and at most twice as many.
+/// A bounded set of the most recently inserted peers. It retains at least the last [`MIN_KEPT`],
+/// and at most twice as many.
 #[derive(Debug, Default)]
 struct Recent {
     young: BTreeSet<PublicKey>,

@@ -59,12 +59,14 @@ impl Context {
 
     /// Returns the endpoint's addresses, now and at each change.
     pub(crate) fn own_addrs(&self) -> impl Stream<Item = EndpointAddr> + Unpin + use<> {
-        // Polling iroh's stream is costly, and `select_all` does so only after a change.
+        // Polling iroh's stream is costly. Wrapped in `select_all`, it is polled only after it has
+        // signalled a change.
         let hubs = self.addresses.hubs.clone();
         select_all([self.endpoint.watch_addr().stream()]).map(move |addr| hubs.own(addr))
     }
 
-    /// Returns the endpoint's addresses, without the ones that only hubs provide.
+    /// Returns the endpoint's addresses, without the relay and the outer address that the hubs have
+    /// added.
     pub(crate) fn own_addr(&self) -> EndpointAddr {
         self.addresses.hubs.own(self.endpoint.addr())
     }

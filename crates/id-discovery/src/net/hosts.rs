@@ -3,10 +3,11 @@
 pub(crate) use id_client::hosts::{LOOKUP_TIMEOUT, lookup_ips, records};
 use id_proto::{HostPort, Seed};
 
-/// Maximum number of seeds. Origin: the number of candidates that the overlay keeps.
+/// Maximum number of seeds. Origin: the overlay keeps this many candidates.
 pub const MAX_SEEDS: usize = 64;
 
-/// Settings that contain host names. They complement [`crate::NodeConfig`], which cannot gain fields.
+/// Settings that contain host names. They are separate from [`crate::NodeConfig`], because a new
+/// field there would be a breaking change.
 #[derive(Debug, Clone, Default)]
 pub struct HostConfig {
     /// External addresses of this node.
@@ -15,8 +16,9 @@ pub struct HostConfig {
     pub seeds: Vec<Seed>,
     /// The port of seeds and A or AAAA records that have none, if it is not [`Seed::DEFAULT_PORT`].
     pub default_port: Option<u16>,
-    /// Whether the endpoint is known to use the system's name servers. SRV queries can go only to those, so otherwise they are
-    /// limited to names that start with an underscore.
+    /// Whether the endpoint is known to use the system's name servers. SRV queries can be sent only
+    /// to those servers, so if this is `false`, they are made only for names that start with an
+    /// underscore.
     pub uses_system_dns: bool,
     /// The counters of the node's own relay, if it is a hub.
     pub relay: Option<std::sync::Arc<super::hubs::RelayCounts>>,

@@ -1,4 +1,5 @@
-//! The state of an endpoint's hubs and of its own relay, which status, metrics and advice format.
+//! The state of an endpoint's hubs and of its own relay, and its formatting as status lines,
+//! metrics and advice.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +21,8 @@ pub const HUBS_CHANNEL: &str = "hubs";
 /// The name of the status line that says how to get a working hub. It exists only while there is none.
 pub const HUB_ADVICE_CHANNEL: &str = "hub_advice";
 
-/// Maximum number of peers that a status line names. Origin: the longest names then fit into it.
+/// Maximum number of peers that a status line names. Origin: this many names of maximum length
+/// still fit into the line.
 const MAX_NAMED: usize = 12;
 
 /// The counters of a node's own relay.
@@ -32,7 +34,7 @@ pub struct RelayCounts {
     pub bytes: AtomicU64,
     /// The frames dropped for a full queue, a rate limit or an invalid size.
     pub dropped: AtomicU64,
-    /// The connections refused for lack of admission or room.
+    /// The connections refused because the client was not admitted or the relay was full.
     pub refused: AtomicU64,
 }
 
@@ -44,7 +46,8 @@ pub struct HubConfig {
     /// The counters of the node's relay, if it has one.
     pub relay: Option<Arc<RelayCounts>>,
     known: Arc<Mutex<Vec<Known>>>,
-    /// The hubs' keys that host names lead to, each with its last address.
+    /// The ids of the hubs that were found through a configured host name, each with the address at
+    /// which it was last found.
     pub(crate) named: watch::Sender<BTreeMap<PublicKey, SocketAddr>>,
     /// The reason why the node has no relay, although its settings ask for one.
     relay_error: Arc<OnceLock<String>>,
@@ -66,7 +69,8 @@ impl HubConfig {
         }
     }
 
-    /// Forbids announced relays if the endpoint has a relay transport only for its hubs.
+    /// Restricts `policy` so that the relays that peers announce are not dialled, if the endpoint
+    /// uses its relay transport only for its hubs.
     pub(crate) fn restrict(&self, policy: AddressPolicy) -> AddressPolicy {
         self.hubs.iter().fold(policy, AddressPolicy::through)
     }
@@ -86,7 +90,8 @@ impl HubConfig {
         *self.lock() = known.to_vec();
     }
 
-    /// Records that a host name leads to the key `id` at `addr`, if that is a hub's.
+    /// Records that the node `id` was found at `addr` through a configured host name. Does nothing
+    /// unless `id` is a known hub.
     pub(crate) fn report_named(&self, id: PublicKey, addr: SocketAddr) {
         let known: Vec<_> = self.lock().iter().map(|it| it.candidate.id).collect();
         self.named.send_if_modified(|named| {
@@ -177,7 +182,8 @@ impl HubConfig {
         [("direct", true), ("relayed", false)].into_iter().filter_map(line).collect()
     }
 
-    /// Returns how to get a working hub, if the network is meant to have one and none relays.
+    /// Returns advice on how to get a working hub, if the network is meant to have one and no hub
+    /// relays for this node.
     pub(crate) fn fault(&self) -> Option<String> {
         let (known, error) = (self.lock(), self.relay_error.get().map(String::as_str));
         let is_expected = self.hubs.is_some() && (!known.is_empty() || error.is_some());
@@ -216,7 +222,8 @@ pub(crate) fn describe(hub: &Known) -> String {
     format!("{} {state}", name(hub))
 }
 
-/// Returns how to get a working hub, unless there is one. `own_error` tells why this node is none.
+/// Returns advice on how to get a working hub, or `None` if a hub works or is still being checked.
+/// `own_error` is the reason why this node's own relay has failed to start.
 fn advice(known: &[Known], own_error: Option<&str>) -> Option<String> {
     const ANOTHER: &str = "run `id-node config set serve-relay=true` on a member with a public \
                            address, restart it, and open its port for UDP and TCP";
@@ -235,7 +242,7 @@ fn advice(known: &[Known], own_error: Option<&str>) -> Option<String> {
             "this node cannot be a hub ({error}): free that port or set another, and restart it"
         ));
     }
-    // A hub that responds at all has the more precise cause.
+    // Prefer a hub that has responded, because its state gives a more precise cause.
     let Some(hub) = known.iter().min_by_key(|it| it.state == HubState::Unreachable) else {
         return Some(format!("the network has no hub: {ANOTHER}"));
     };

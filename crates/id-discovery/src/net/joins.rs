@@ -1,4 +1,5 @@
-//! Paces new joins by the load of this node, so that it finishes the ones that it has started.
+//! Limits the rate of incoming joins according to this node's load, so that it can finish the joins
+//! that it has accepted. The load is measured as lag: how late a timer fires.
 //!
 //! A join begins with a handshake that only reads the node's key, or with one that asks for admission to
 //! the roster. Three more connections and a table follow. If a node accepted more joins than it can
@@ -15,33 +16,38 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// Number of joins that may begin together. Origin: a guess; 80 a second on an idle machine.
-const MAX_BEGINNING: usize = 4;
-/// How long the load is sampled after a join has begun. Origin: its handshakes on a local network.
+/// Number of slots, and so of joins that may begin at the same time. Origin: a guess; it allows 80
+/// joins a second on an idle machine.
+const N_SLOTS: usize = 4;
+/// How long the load is sampled after a join has begun. Origin: the handshakes of a join take this
+/// long on a local network.
 const SAMPLE_TIME: Duration = Duration::from_millis(50);
-/// The lag up to which joins are not slowed. Origin: a few turns of the scheduler; the failure detector
-/// extends its timeouts from 40 ms.
+/// The lag up to which joins are not slowed. Origin: this is a few turns of the scheduler, and
+/// below the 40 ms of lag at which the failure detector extends its timeouts.
 const TOLERATED_LAG: Duration = Duration::from_millis(15);
-/// A join keeps its slot for this multiple of any further lag. Origin: a guess; one join a second then
-/// passes at about 100 ms.
+/// A join keeps its slot for this multiple of the lag in excess of `TOLERATED_LAG`. Origin: a
+/// guess; with about 100 ms of excess lag, one join a second is admitted.
 const LAG_FACTOR: u32 = 40;
-/// How long a join waits for a slot. Origin: its first packet is repeated after a second.
+/// How long a join waits for a slot. Origin: the joiner retransmits its first packet after a
+/// second, so the decision must come earlier.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 /// The number of samples in the moving average of the lag. Origin: the load of a join lasts for
 /// seconds, and with a shorter memory the node admits the waiting joiners in bursts.
 const N_SAMPLES: u32 = 24;
-/// The lag halves in this time while no join waits. Origin: a guess; the greatest lag is then
-/// forgotten in about a minute.
+/// The half-life of the measured lag while no join is sampled. Origin: a guess; even the greatest
+/// lag is then forgotten in about a minute.
 const HALF_LIFE: Duration = Duration::from_secs(10);
-/// The longest that a join keeps its slot. Origin: one join a second, however busy the node is.
-const MAX_HOLD: Duration = Duration::from_secs(MAX_BEGINNING as u64);
-/// The greatest lag that one sample counts for. Origin: a guess; a single pause is no overload.
+/// Maximum time for which a join keeps its slot. Origin: this admits one join a second, however
+/// busy the node is.
+const MAX_HOLD: Duration = Duration::from_secs(N_SLOTS as u64);
+/// Upper limit of a single lag sample. Origin: a guess; a single long pause does not indicate
+/// overload.
 const MAX_SAMPLE: Duration = Duration::from_millis(250);
-/// Origin: the limit on pending handshakes.
+/// Maximum number of joins that wait for a slot. Origin: it equals the limit on pending handshakes.
 const MAX_WAITING: usize = 256;
-/// A node with less lag refuses no join, or a light flood could shut joiners out. Origin: twice the
-/// time of a handshake.
-const MIN_LAG: Duration = Duration::from_millis(3);
+/// The lag below which a join is admitted even if it gets no slot. Otherwise a light flood of
+/// handshakes could lock real joiners out. Origin: this is twice the time that a handshake takes.
+const MIN_LAG_TO_REFUSE: Duration = Duration::from_millis(3);
 /// How late a timer of an idle node may be.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(if cfg!(windows) { 16 } else { 2 });
 
@@ -58,7 +64,7 @@ pub(crate) struct Joins {
 impl Joins {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            slots: Arc::new(Semaphore::new(MAX_BEGINNING)),
+            slots: Arc::new(Semaphore::new(N_SLOTS)),
             waiting: Semaphore::new(MAX_WAITING),
             holds: Mutex::default(),
             lag: Mutex::new((Duration::ZERO, Instant::now())),
@@ -81,14 +87,14 @@ impl Joins {
         lag
     }
 
-    /// Waits for a slot, and returns whether the join may begin. A task of its own
-    /// holds the slot, so the joiner can neither prolong that nor cut it short.
+    /// Waits for a slot, and returns whether the join may begin. A separate task holds the slot, so
+    /// the joiner cannot influence how long it is held.
     pub(crate) async fn admit(self: &Arc<Self>) -> bool {
         let slot = match self.waiting.try_acquire() {
             Ok(_waiting) => timeout(MAX_WAIT, self.slots.clone().acquire_owned()).await.ok(),
             Err(_) => None,
         };
-        let Some(slot) = slot else { return self.lag() < MIN_LAG };
+        let Some(slot) = slot else { return self.lag() < MIN_LAG_TO_REFUSE };
         let (joins, due) = (Arc::downgrade(self), Instant::now() + SAMPLE_TIME + TIMER_RESOLUTION);
         let mut holds = self.holds.lock().unwrap_or_else(PoisonError::into_inner);
         while holds.try_join_next().is_some() {}
@@ -123,14 +129,14 @@ mod tests {
         let joins = Joins::new();
         let n_admitted = async |n| {
             let verdicts = join_all((0..n).map(|_| joins.admit())).await;
-            drop(joins.slots.acquire_many(MAX_BEGINNING as u32).await);
+            drop(joins.slots.acquire_many(N_SLOTS as u32).await);
             verdicts.into_iter().filter(|it| *it).count()
         };
         assert_eq!(n_admitted(1000).await, 1000);
         (0..N_SAMPLES).for_each(|_| _ = joins.record(Duration::from_secs(1)));
-        assert_eq!(n_admitted(20).await, MAX_BEGINNING);
+        assert_eq!(n_admitted(20).await, N_SLOTS);
         for _ in 0..N_SAMPLES {
-            assert_eq!(n_admitted(20).await, MAX_BEGINNING, "a short calm admits no burst");
+            assert_eq!(n_admitted(20).await, N_SLOTS, "a short calm admits no burst");
             joins.record(Duration::from_millis(100) + 5 * TOLERATED_LAG);
         }
         for _ in 0..4 * N_SAMPLES {

@@ -1,12 +1,13 @@
 //! Learns the id of the node at an address, with packets between the two endpoints' own ports only.
 //!
-//! An endpoint cannot complete a handshake with an unknown key, but its first packet carries an ALPN
-//! that the receiver's incoming filter can read. A knock is such an attempt, and the response is an
-//! attempt in the other direction whose ALPN contains the id. Both are refused. The id is only a
-//! claim.
+//! An endpoint cannot complete a handshake with a node whose key it does not know, but its first
+//! packet carries an ALPN that the receiver's incoming filter can read. A *knock* is a connection
+//! attempt with a special ALPN. The receiver responds with an attempt in the other direction, whose
+//! ALPN contains its id. Both attempts are refused, so the id is not authenticated.
 //!
-//! The same exchange reflects the sender's address. A connection cannot do that for a chosen IP
-//! version, because iroh sends every handshake along the path that it has selected for the peer.
+//! The same kind of exchange tells the sender at which address the receiver sees it. An ordinary
+//! connection cannot do that for a chosen IP version, because iroh sends every handshake along the
+//! path that it has selected for the peer.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -26,14 +27,17 @@ use crate::core::{Bucket, Rate};
 
 /// The ALPN of a knock. A response appends the id.
 pub(crate) const ALPN: &[u8] = b"id/knock/1";
-/// The ALPN of a request for the sender's address, before its nonce. A response appends the address.
+/// The ALPN prefix of a request for the sender's address. The request appends a nonce, and the
+/// response appends the nonce and the address.
 const ADDR_ALPN: &[u8] = b"id/addr/1";
-/// The rate of responses. Origin: a guess; iroh keeps state for each for a minute.
+/// The rate limit of responses. Origin: a guess; iroh keeps state for each response for a minute.
 const RESPONSES: Rate = Rate { burst: 32, gap: Duration::from_millis(250) };
-/// Lifetime of an attempt. Origin: QUIC retransmits after one second.
+/// Timeout of a connection attempt. Origin: it allows for one retransmission, which QUIC sends
+/// after one second.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Keeps hosts that are not on the path from forging an address.
+/// A random value that a response must repeat, so that off-path hosts cannot forge the reported
+/// address.
 type Nonce = [u8; 8];
 
 /// The content of an attempt's ALPN.
@@ -161,7 +165,8 @@ impl Knocks {
 }
 
 async fn attempt(endpoint: &Endpoint, addr: SocketAddr, message: Message) {
-    // One unused id per address, because iroh sends a handshake to all addresses of an id.
+    // Dial a dummy id that is unique to the address, because iroh sends a handshake to all
+    // addresses that it knows for an id.
     let seed = blake3::keyed_hash(super::canary::ID.as_bytes(), addr.to_string().as_bytes());
     let peer = EndpointAddr::new(SecretKey::from_bytes(seed.as_bytes()).public());
     let _ = timeout(TIMEOUT, endpoint.connect(peer.with_ip_addr(addr), &message.to_alpn())).await;

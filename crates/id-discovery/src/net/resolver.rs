@@ -1,8 +1,10 @@
 //! The DNS resolver of our endpoints, which gives the results that other programs on the machine get.
 //!
-//! iroh's own races the name servers, so that a home router overrules a VPN's, and reads neither
-//! nsswitch.conf nor per-domain settings. musl races them too, and skips the search list for a name
-//! with enough dots, so static programs query addresses like other [`records`].
+//! iroh's default resolver queries all name servers at once and takes the first response, so a home
+//! router can overrule a VPN's server. It also reads neither nsswitch.conf nor per-domain settings.
+//! musl's resolver queries all servers at once too, and skips the search list for a name with
+//! enough dots. Static programs therefore look up addresses with [`records`], like other record
+//! types.
 
 mod addresses;
 pub(crate) mod records;
@@ -23,7 +25,8 @@ use n0_error::{AnyError, e};
 
 use self::addresses::AddressCache;
 
-/// Longer than any caller's own timeout.
+/// The timeout passed to iroh's resolver. It is longer than any caller's own timeout, so that the
+/// caller's applies.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The domain of n0's relays and lookup service.
 const N0_DOMAIN: &str = ".iroh.link";
@@ -44,7 +47,8 @@ impl IpVersion {
     }
 }
 
-/// Returns the current addresses of one version, which takes half the queries of an endpoint's lookup.
+/// Returns the uncached addresses of `host` for one IP version. This takes half as many queries as
+/// an endpoint's lookup, which covers both versions.
 pub(crate) async fn lookup_version(host: &str, version: IpVersion) -> Result<Vec<IpAddr>, String> {
     static CALLS: LazyLock<AddressCache> = LazyLock::new(AddressCache::default);
     CALLS.clear();
@@ -69,7 +73,7 @@ pub async fn lookup_host(host_port: &str) -> io::Result<Vec<SocketAddr>> {
 /// The name servers to use for n0's names if the system's fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fallback {
-    /// None, because public servers are third parties.
+    /// No fallback, because public name servers are third parties.
     None,
     /// Public servers, as in iroh's default.
     Public,
@@ -100,7 +104,8 @@ impl SystemResolver {
         self.public.clone().filter(|_| host.trim_end_matches('.').ends_with(N0_DOMAIN))
     }
 
-    /// Returns the result of `system`. For one of n0's names, `public` may succeed in its place.
+    /// Returns the result of the `system` lookup. For a name in n0's domain, the `public` lookup
+    /// runs concurrently, and the first success is returned.
     fn lookup<T: Send + 'static>(
         &self,
         host: String,
@@ -154,7 +159,8 @@ impl Resolver for SystemResolver {
 
     fn lookup_txt(&self, host: String) -> Lookup<TxtRecordData> {
         match self.public_for(&host) {
-            // Each dial looks its peer up at n0, so these need that resolver's cache.
+            // Each dial looks its peer up in a TXT record at n0, so these lookups use iroh's
+            // resolver, which has a cache.
             Some(it) => async move { Ok(boxed(it.lookup_txt(host, TIMEOUT).await?)) }.boxed(),
             None => records::txt(host).map(response).boxed(),
         }

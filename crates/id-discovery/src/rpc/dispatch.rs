@@ -26,11 +26,11 @@ use super::{
     networks::Networks,
 };
 
-/// Timeout for receiving a request. Origin: a few round trips by satellite.
+/// Timeout for receiving a request. Origin: it allows for a few round trips over a satellite link.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for sending a page. Origin: 64 KiB at 26 kbit/s.
+/// Timeout for sending a page. Origin: a page of 64 KiB takes this long at 26 kbit/s.
 pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Timeout for serving a whole request. Origin: a full table at 2 Mbit/s.
+/// Timeout for serving a whole request. Origin: a full table takes this long at 2 Mbit/s.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request with its response channel.
@@ -38,8 +38,8 @@ pub(super) type Message = <RpcRequest as irpc::Service>::Message;
 
 /// Serves the request on one stream.
 ///
-/// `is_fresh` resolves to whether the handshake has completed, which rules out a 0-RTT replay.
-/// The caller's `ip` is `None` for such a request, and behind a relay.
+/// `is_fresh` resolves to whether the handshake has completed, which rules out a 0-RTT replay. The
+/// caller's `ip` is `None` for a 0-RTT request and for a relayed connection.
 pub(super) async fn respond(
     (caller, ip): (PublicKey, Option<IpAddr>),
     networks: Networks,
@@ -49,7 +49,8 @@ pub(super) async fn respond(
     slots: Arc<Semaphore>,
 ) {
     let served = async {
-        // The owner's `ChangeSecrets` and `ChangeRoster` may list every member.
+        // The owner of the data directory may send longer requests, because `ChangeSecrets` and
+        // `ChangeRoster` may list every member.
         let is_owner = networks.access().list().is_owner(&caller);
         let max_len = if is_owner { MAX_KEYRING_LEN } else { MAX_REQUEST_LEN };
         let request = match read_request(&mut recv, max_len).await {

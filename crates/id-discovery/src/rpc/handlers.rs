@@ -27,9 +27,9 @@ use crate::{
     rpc::operator::{self, OperatorQueue, Reloads},
 };
 
-/// A `Reconcile` request for more entries counts as a listing. Origin: a full request for small
-/// ranges has fewer.
-const FEW_ENTRIES: usize = 1024;
+/// A `Reconcile` request for more entries than this is charged to the rate limit of listings.
+/// Origin: even a request with the maximum number of small ranges yields fewer.
+const LISTING_THRESHOLD: usize = 1024;
 
 /// The state from which the requests under one secret are served.
 #[derive(Debug, Clone)]
@@ -91,17 +91,20 @@ impl Responder {
         is_member
     }
 
-    /// Authorizes a caller, and returns its view: the peers under its secret, and the ones that lag.
+    /// Authorizes a caller, and returns the part of the table that it may see: the peers under its
+    /// secret, and the peers that still announce themselves under a secret that is no longer
+    /// accepted.
     pub(super) fn view_for(
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
     ) -> Result<Arc<View>, RpcResponse> {
-        self.table_for(caller, proof, |_| true)
+        self.filtered_view_for(caller, proof, |_| true)
     }
 
-    /// Like [`Self::view_for`], but only with the lagging peers whose tag the caller `accepts`.
-    pub(super) fn table_for(
+    /// Like [`Self::view_for`], but includes a peer under a secret that is no longer accepted only
+    /// if `accepts` returns `true` for that secret's tag.
+    pub(super) fn filtered_view_for(
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
@@ -111,7 +114,7 @@ impl Responder {
         view.and_then(|it| it.under(self.network.tag(), accepts)).ok_or_else(not_a_member)
     }
 
-    /// Non-members receive only the protocol versions.
+    /// Handles `Whoami`. Non-members receive only the protocol versions.
     pub(super) fn whoami(&self, caller: PublicKey, proof: Option<MembershipProof>) -> RpcResponse {
         let about = self.view_for(caller, proof).ok().map(|view| {
             let about = About {
@@ -150,7 +153,8 @@ impl Responder {
         };
         let whole = self.view.borrow().clone();
         let mut channels = self.channels(&view, &whole);
-        // Other members need not learn which peers this node talks to.
+        // Only the operator's local tools get the paths, because other members need not learn which
+        // peers this node is connected to.
         if self.access.list().own.contains(&caller) {
             channels.extend(self.hubs.path_channels(&view));
         }
@@ -165,7 +169,8 @@ impl Responder {
         RpcResponse::Status(report.encode())
     }
 
-    /// Returns how to get a working hub, if the network has hubs and none relays for this node.
+    /// Returns advice on how to get a working hub, if the network has hubs and none relays for this
+    /// node.
     pub fn hub_fault(&self) -> Option<String> {
         self.hubs.fault()
     }
@@ -247,7 +252,8 @@ impl Responder {
         RpcResponse::Introducers(view.introducers_report(self.clock.now().mono).encode())
     }
 
-    /// An explanation may scan the whole table, so it is charged as a listing.
+    /// Handles `Explain`. The request may scan the whole table, so it is charged to the rate limit
+    /// of listings.
     pub(super) fn explain(
         &self,
         caller: PublicKey,
@@ -268,7 +274,7 @@ impl Responder {
         RpcResponse::Explanation(view.explain(&peer, self.clock.now().mono).encode())
     }
 
-    /// The items are processed only if the caller is an operator.
+    /// Handles `Discover`, which imports announcements. Only an operator may call it.
     pub(super) async fn discover(
         &self,
         caller: PublicKey,
@@ -291,7 +297,8 @@ impl Responder {
         }
     }
 
-    /// A request for many entries is also charged as a listing.
+    /// Handles `Reconcile`. A request for many entries is also charged to the rate limit of
+    /// listings.
     pub(super) async fn reconcile(
         &self,
         caller: PublicKey,
@@ -299,7 +306,7 @@ impl Responder {
         request: &ReconcileRequest,
         pages: &mpsc::Sender<RpcResponse>,
     ) -> Result<(), SendError> {
-        let view = match self.table_for(caller, request.proof, |_| false) {
+        let view = match self.filtered_view_for(caller, request.proof, |_| false) {
             Ok(view) => view,
             Err(refusal) => return pages.send(refusal).await,
         };
@@ -313,7 +320,7 @@ impl Responder {
             Err(error) => return pages.send(malformed(error)).await,
         };
         let n_entries: usize = query.list.iter().map(|range| view.entries_in(*range).len()).sum();
-        if n_entries > FEW_ENTRIES && !self.charge_list(caller, callers) {
+        if n_entries > LISTING_THRESHOLD && !self.charge_list(caller, callers) {
             return pages.send(self.too_many_listings()).await;
         }
         send_items(pages, Ok(view.reconcile(&query, self.clock.now().mono))).await
@@ -352,7 +359,8 @@ impl Responder {
     }
 
     /// Charges a listing to `caller`, and returns whether it is within its rate limit. The owner of
-    /// the data directory has none: each of its commands lists, and playbooks run many at once.
+    /// the data directory is exempt, because each of the owner's commands requests a listing, and
+    /// automation runs many commands at once.
     pub(super) fn charge_list(&self, caller: PublicKey, callers: &Callers) -> bool {
         self.access.list().is_owner(&caller) || callers.charge_list(caller, Instant::now())
     }

@@ -19,15 +19,16 @@ use crate::core::{
     standing::{Channels, Listing, Standing},
 };
 
-/// Maximum number of entries per sync. Clients of all releases request more, which distinguishes
-/// them from nodes. Origin: the default table size.
+/// Maximum number of entries that a node requests in a sync. Clients of all releases request more,
+/// so the requested number tells nodes and clients apart. Origin: this is the default table size.
 pub(crate) const MAX_SYNC_ENTRIES: u32 = 65_536;
 
 /// How long a response waits for a table that is filling. Origin: a join takes a few round trips, and
 /// `id-cli` allows at least 5 s for a page.
 const FILL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum interval between checks during that wait, since the standing also depends on the time.
-/// Origin: that at which clients poll the status.
+/// Maximum interval between checks while a response waits for the table. The standing also depends
+/// on the time, so it can change without a new view. Origin: clients poll the status at the same
+/// interval.
 const FILL_POLL: Duration = Duration::from_millis(100);
 
 impl Responder {
@@ -42,13 +43,14 @@ impl Responder {
         self.judge(&view, |it| it.standing())
     }
 
-    /// Returns the node's standing, if `view` is not a complete list. The view must be this
-    /// responder's, and the one that the answer is made from.
+    /// Returns the node's standing if `view` may be incomplete, and `None` if it is complete.
+    /// `view` must come from this responder, and must be the view from which the response is built.
     pub fn doubt(&self, view: &View) -> Option<Standing> {
         self.judge(view, |it| it.doubt())
     }
 
-    /// Waits briefly while the table is filling. Returns it, as an error if it still is.
+    /// Waits briefly while the table is filling. Returns the table as `Ok`, or as `Err` if it is
+    /// still filling.
     pub async fn filled_table(&self) -> Result<Arc<View>, Arc<View>> {
         self.filled(|view| self.judge(view, |it| it.is_filling())).await
     }
@@ -79,7 +81,8 @@ impl Responder {
         Channels { gossip, dht_or_dns: dht || dns, mdns }
     }
 
-    /// Sends the peers under the caller's secret, and those that lag under one of its `former` tags.
+    /// Sends the peers under the caller's secret, and the peers that still announce themselves
+    /// under one of the caller's `former` tags.
     pub(super) async fn list_peers(
         &self,
         caller: PublicKey,
@@ -101,7 +104,8 @@ impl Responder {
         }
         let max = request.max_entries as usize;
         let items = view.encoded_entries(IdRange::ALL, self.clock.now().mono).take(max);
-        // Joining nodes sync from each other, and the owner's `revoke` watches the table fill.
+        // Two kinds of caller get a partial table at once: nodes, which sync from each other while
+        // they join, and the owner, whose `revoke` command watches the table fill.
         let accepts_partial =
             request.max_entries <= MAX_SYNC_ENTRIES || self.access.list().is_owner(&caller);
         let is_filling = |whole: &View| {
@@ -124,7 +128,7 @@ impl Responder {
     }
 }
 
-/// Encodes the entries of `later` whose peers `earlier` lacks.
+/// Encodes the entries of the peers that are in `later` but not in `earlier`.
 fn arrivals(earlier: &View, later: &View, now: Duration) -> impl Iterator<Item = Vec<u8>> + Send {
     let new = later.entries.iter().filter(|it| earlier.entry(&it.node_id()).is_none());
     new.map(move |it| it.to_wire(now).encode())

@@ -60,8 +60,9 @@ impl Networks {
         self.0.has_left.clone()
     }
 
-    /// Stops serving a network unless it is the last one, and returns whether it is. If the node
-    /// `leaves` its last network, it serves no caller until it joins another.
+    /// Stops serving a network, unless it is the endpoint's last one. Returns whether it is the
+    /// last one. In that case, if `leaves` is set, the node serves no caller until it joins another
+    /// network.
     fn remove(&self, responder: &Arc<Responder>, leaves: bool) -> bool {
         let mut joined = self.write();
         let is_only = joined.iter().all(|it| Arc::ptr_eq(it, responder));
@@ -129,8 +130,9 @@ impl Networks {
         all.retain(|it| !Arc::ptr_eq(&it.secrets, &secrets.secrets));
     }
 
-    /// Selects the secrets for a request: those that it `is_for`, else the first private ones, else
-    /// the first. The handler must still authorize the caller.
+    /// Selects the secrets for a request: the ones that match `is_for`, else those of the first
+    /// private network, else those of the first network. The handler must still authorize the
+    /// caller.
     pub(crate) fn secrets_for(&self, is_for: impl Fn(&Secrets) -> bool) -> Option<SecretsHandle> {
         let all = self.0.secrets.read().unwrap_or_else(PoisonError::into_inner).clone();
         if let [only] = &all[..] {
@@ -165,7 +167,8 @@ pub(crate) struct Joined {
 }
 
 impl Joined {
-    /// Stops serving the network, unless it is the last one. Returns whether it is.
+    /// Stops serving the network, unless it is the endpoint's last one. Returns whether it is the
+    /// last one.
     pub(crate) fn end(&self) -> bool {
         self.networks.remove(&self.responder, false)
     }
@@ -178,7 +181,7 @@ impl Joined {
 
 impl Drop for Joined {
     fn drop(&mut self) {
-        // The table is no longer maintained.
+        // Stop serving the network, because its table is no longer maintained.
         self.leave();
     }
 }

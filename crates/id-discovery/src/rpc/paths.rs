@@ -16,9 +16,10 @@ use tokio::time::sleep;
 use super::{Responder, callers::Callers, dispatch::malformed, handlers::not_a_member};
 use crate::net::interfaces::Interfaces;
 
-/// How long a relayed ping waits for hole punching. Origin: a few round trips through a relay.
+/// How long a relayed ping waits for hole punching. Origin: hole punching takes a few round trips
+/// through a relay.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between checks of the path. Origin: a round trip within a continent.
+/// Interval between checks of the path. Origin: this is about one round trip within a continent.
 const PATH_POLL: Duration = Duration::from_millis(50);
 
 /// A caller's id, and its IP address unless it is relayed or has sent early data.
@@ -28,13 +29,14 @@ impl Responder {
     /// Returns the route of an open connection with each peer, or else that of the last dial.
     pub fn peer_routes(&self) -> BTreeMap<PublicKey, Route> {
         let mut routes = self.routes.all();
-        // These include the connections of services.
+        // Add the direct routes of all open connections, which include the connections of services.
         let open = self.hubs.hubs.iter().flat_map(Hubs::routes);
         routes.extend(open.filter(|(_, route)| route.path == PathKind::Direct));
         routes
     }
 
-    /// Returns the encoded paths to the listed peers. These may not announce their local addresses.
+    /// Returns the encoded direct addresses at which this node has reached the peers in its table.
+    /// A peer may be reachable at a local address that it does not announce.
     pub(super) fn paths(
         &self,
         caller: Caller,
@@ -74,7 +76,9 @@ impl Responder {
         let session = self.client.as_ref()?.connect(peer.into()).await.ok()?;
         session.whoami().await.ok()?;
         let elapsed = started.elapsed();
-        // A neighbour's connection has already found the best path, and a new one may lag behind.
+        // A new connection may still be relayed although a direct path exists. If the peer is a
+        // neighbour, report the route of its gossip connection, which has already found the best
+        // path.
         let is_relayed = || session.route().path == PathKind::Relay;
         if let Some(route) = self.routes.of_neighbour(&peer).filter(|_| is_relayed()) {
             return Some((route, elapsed));

@@ -58,8 +58,8 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Starts the loop. With `has_hooks`, every connection takes the regular path, which runs the
-    /// endpoint's hooks.
+    /// Starts the loop. If `has_hooks` is set, RPC connections are accepted like all others instead
+    /// of by the fast path, so that the endpoint's hooks run for them.
     pub(crate) fn spawn(
         endpoint: Endpoint,
         supervisor: &Supervisor,
@@ -102,7 +102,8 @@ async fn run(
 ) {
     let filter = handlers.incoming_filter();
     let mut connections = JoinSet::new();
-    // Any host can read the key, and must not take the turns of invited nodes that way.
+    // Handshakes that read the node's key and requests to join the roster have separate limiters.
+    // Any host can read the key, and must not be able to use up the slots of invited nodes.
     let (joins, admissions) = (Joins::new(), Joins::new());
     loop {
         let incoming = tokio::select! {
@@ -117,7 +118,8 @@ async fn run(
         let Some(incoming) = incoming else { break };
         let alpns = offered(&incoming);
         let offers = |wanted: &[u8]| alpns.iter().any(|it| it == wanted);
-        // Joiners knock if the key is slow to come, and must not bypass the pace that way.
+        // A joiner knocks if its handshake for the key is slow. Knocks therefore use the same
+        // limiter, or joiners would bypass it.
         if incoming.remote_addr_validated() && offers(knock::ALPN) {
             connections.spawn(answer_knock(incoming, filter.clone(), joins.clone()));
             continue;

@@ -52,10 +52,10 @@ use crate::{
     store::data_dir::DataDir,
 };
 
-/// Timeout of a probe. Origin: protocol.md.
+/// Timeout of a probe. Origin: protocol.md specifies this value.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay before the peers are first saved. Origin: a joining node has the table by then.
-pub(crate) const FIRST_SAVE: Duration = Duration::from_secs(5);
+/// Delay before the peers are first saved. Origin: a joining node has received the table by then.
+pub(crate) const FIRST_SAVE_DELAY: Duration = Duration::from_secs(5);
 
 /// A request to the actor. The response channels signal completion.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ pub(crate) enum Command {
     SetBlobCount(u64),
     /// An input that needs nothing but the core.
     Core(Box<Input<'static>>),
-    /// Like `Core`, and respond once views and access lists show the result.
+    /// Like `Core`, but responds once the published view and the access lists reflect the input.
     Perform(Box<Input<'static>>, oneshot::Sender<()>),
     /// Send a notice to a neighbour.
     Notify(PublicKey, Notice),
@@ -121,7 +121,8 @@ pub(crate) struct Actor {
     pub(crate) name: Option<String>,
     pub(crate) topics: Vec<JoinedTopic>,
     pub(crate) published: Published,
-    /// The parts of a topic that all secrets share.
+    /// The template for the responders of all topics. It holds the fields that do not depend on the
+    /// secret.
     pub(crate) responder: Responder,
     pub(crate) bootstrap: bootstrap::Config,
     pub(crate) seeds: watch::Receiver<Vec<Seed>>,
@@ -153,7 +154,8 @@ pub(crate) struct Actor {
     pub(crate) imports: JoinSet<Imported>,
     /// The sender that sync tasks use.
     pub(crate) page_sender: mpsc::Sender<SyncPage>,
-    /// The source of a sync that waits for a sample of its table, and the channel that resumes it.
+    /// The source of a sync that is paused while a sample of the peers in its table is dialled, and
+    /// the channel that resumes the sync.
     pub(crate) paused_sync: Option<(PublicKey, sync_pages::WantsMore)>,
     /// The sender that bootstrap channels and requests for tags use.
     pub(crate) input_sender: mpsc::Sender<Input<'static>>,
@@ -173,7 +175,8 @@ impl Actor {
         self.perform_all(first);
         let mut found =
             remembered.into_iter().map(|peer| Input::Found { peer, source: Source::Remembered });
-        // The enrolment has chosen the peer to join through.
+        // A node that has just enrolled in a large network joins through the first remembered peer,
+        // which the enrolment has chosen, before it tries the configured peers.
         let chosen = self.members().is_sponsored().then(|| found.next()).flatten();
         let configured = Input::Configured(self.configured.clone());
         chosen.into_iter().chain([configured]).chain(found).for_each(|input| self.step(input));
@@ -273,7 +276,8 @@ impl Actor {
                 self.write_due().await;
                 let _ = done.send(());
             }
-            // The link in one topic may be about to close.
+            // Send the notice in all topics, because the link in any one of them may be about to
+            // close.
             Command::Notify(peer, notice) => {
                 self.command_all(|| TopicCommand::Notify(peer, notice.clone()))
             }
@@ -319,13 +323,13 @@ impl Actor {
         }
     }
 
-    /// Handles the events that are waiting, so that they share one view.
+    /// Handles all queued gossip events, so that only one view is published for them.
     async fn on_queued(&mut self) {
         let queued = self.topics.iter_mut().map(|it| (it.tag(), it.take_queued()));
         for (tag, events) in queued.collect::<Vec<_>>() {
             for (n, event) in (1..).zip(events) {
                 self.on_topic(tag, event);
-                share_thread(n).await;
+                yield_periodically(n).await;
             }
         }
     }
@@ -462,7 +466,8 @@ impl Actor {
         self.note_listed(&entry.announcement);
         let addr = self.context.routes.with_last_addr(self.members().dialable(&entry.announcement));
         self.context.address_book.set_listed(entry, self.with_configured(addr));
-        // Each hint wakes the task of the secrets, which then reads the whole table.
+        // Send a hint only for a newer keyring, because each hint wakes the rotation task, which
+        // then reads the whole table.
         let is_newer = |version: &u64| Some(*version) > self.members().keyring();
         if let Some(version) = entry.announcement.keyring().filter(is_newer) {
             self.note_keyring(KeyringHint::Has(entry.node_id(), version));
@@ -475,7 +480,7 @@ impl Actor {
         }
     }
 
-    /// Records that the author of an announcement has the id of that topic.
+    /// Records that the author of an announcement knows the id of the topic in which it was made.
     pub(crate) fn note_listed(&self, peer: &id_proto::SignedAnnouncement) {
         if let Some(JoinedTopic { context, .. }) = self.topic(peer.network_tag) {
             context.evidence.note_in_topic(peer.node_id, &context.network);
@@ -484,7 +489,8 @@ impl Actor {
 
     fn note_keyring(&self, note: KeyringHint) {
         let notes = &self.keyrings;
-        // Hints from announcements repeat, and must leave room for the hints that come only once.
+        // Hints from announcements are repeated, so they may fill only a quarter of the queue. That
+        // leaves room for hints that are sent only once.
         if !matches!(note, KeyringHint::Has(..)) || notes.capacity() > notes.max_capacity() / 4 * 3
         {
             let _ = notes.try_send(note);
@@ -503,14 +509,16 @@ impl Actor {
     }
 }
 
-/// Lets other tasks run before the `n`th statement, if the last ones have taken about a millisecond.
-async fn share_thread(n: usize) {
+/// Yields to other tasks at every eighth message, which is after about a millisecond of processing.
+/// `n` is the number of the current message.
+async fn yield_periodically(n: usize) {
     if n.is_multiple_of(8) {
         tokio::task::yield_now().await;
     }
 }
 
-/// Logs a warning if the node announces no name in place of the configured one.
+/// Logs a warning if the node cannot announce its configured name, because the roster reserves that
+/// name for another node.
 pub(crate) fn warn_if_taken(configured: Option<&str>, announced: Option<&str>) {
     if let Some(name) = configured.filter(|_| announced.is_none()) {
         warn!(target: topics::LOG_TARGET, event = "name_taken", name, "the roster reserves this name for another node");

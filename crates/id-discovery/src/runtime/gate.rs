@@ -1,9 +1,10 @@
 //! Admits only members of the network to an application's protocols.
 //!
-//! The application's protocol carries no proof, so that any iroh protocol can be wrapped, and earlier
-//! releases can call it. The gate judges the caller's id, which TLS has authenticated. A peer in the
-//! table is dialled back for a proof of the secret, unless it has given one. So is any other caller,
-//! because its announcement may be on its way.
+//! The application's protocol carries no proof of membership, so that any iroh protocol can be
+//! wrapped, and earlier releases can call it. Instead, the gate checks the caller's id, which TLS
+//! has authenticated. It dials a peer in the table back and requests a proof of the secret, unless
+//! the peer has given one already. It dials callers that are not in the table back too, because
+//! their announcements may still be in transit.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,17 +30,20 @@ use crate::{
 pub const NOT_A_MEMBER: u32 = 403;
 const REASON: &[u8] = b"not a member of the network";
 
-/// Timeout for verifying a peer. Origin: the timeout of a request.
+/// Timeout for verifying a peer. Origin: it equals the timeout of a request.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time that a peer without a valid proof has to appear in the table.
-/// It may be one secret ahead. Origin: a broadcast or a new secret reaches all nodes within a second.
+/// How long a peer without a valid proof has to appear in the table. The peer may already use a
+/// newer secret that this node has yet to receive. Origin: a broadcast or a new secret reaches all
+/// nodes within a second.
 const GRACE: Duration = Duration::from_secs(2);
-/// Time that an open connection has for a new proof. Origin: it is closed within 10 s.
+/// How long the peer of an open connection has to prove another secret, once the secret that
+/// admitted it no longer does. Origin: a former member's connection is then closed within 10 s.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(9);
-/// Delay before a request for a proof is repeated, which then doubles. Origin: a few round trips.
+/// Initial delay before a request for a proof is retried. It doubles with each retry. Origin: it
+/// allows for a few round trips.
 const FIRST_RETRY: Duration = Duration::from_millis(200);
-/// Maximum number of callers that wait for a verdict. Origin: a guess at the joins during one
-/// timeout.
+/// Maximum number of callers that wait to be verified. Origin: a guess at the number of joins
+/// during one timeout.
 const MAX_WAITING: usize = 256;
 /// Maximum number of concurrent requests for a proof. Origin: a guess; one takes two round trips.
 const MAX_DIALS: usize = 16;
@@ -67,7 +71,8 @@ pub struct MembersOnly<H> {
     handler: H,
 }
 
-// `on_accepting` is not passed on: it would show the handler callers whose id is still unknown.
+// `on_accepting` is not forwarded, because it would expose the handler to callers whose id is not
+// yet known.
 impl<H: ProtocolHandler> ProtocolHandler for MembersOnly<H> {
     async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
         match self.gate.admit_caller(&connection).await {
@@ -128,22 +133,24 @@ impl Gate {
         MembersOnly { gate: self.clone(), handler }
     }
 
-    /// Closes the connection unless the peer is a member, now or once it ceases to be one. Returns
-    /// whether it is.
+    /// Returns whether the peer of `connection` is a member. If it is not, the connection is closed
+    /// now. If it is, the connection is closed once the peer ceases to be a member.
     pub async fn admit(&self, connection: &Connection) -> bool {
         let network = self.verify(connection.remote_id()).await;
         self.decide(connection, network)
     }
 
-    /// Returns whether `peer` may use this node's relay: it is on the roster or in the table, or its
-    /// `token` proves an accepted secret. iroh keeps sending a token after the secret has changed.
+    /// Returns whether `peer` may use this node's relay: it is on the roster or in the table, or
+    /// its `token` proves an accepted secret. The token alone is not enough, because iroh keeps
+    /// sending the old token after the secret has changed.
     pub fn admits_to_relay(&self, peer: &PublicKey, token: &str, is_on_roster: bool) -> bool {
         self.current().iter().filter(|it| it.access.admits(peer)).any(|it| {
             is_on_roster || it.lists(peer) || hub::is_valid_token(&it.network, peer, token)
         })
     }
 
-    /// Like [`Self::admit`], for a connection that any node can open.
+    /// Like [`Self::admit`], for an incoming connection. Any node can open one, so the number of
+    /// callers that wait to be verified is limited.
     async fn admit_caller(&self, connection: &Connection) -> bool {
         let peer = connection.remote_id();
         let listings = self.listings(&peer);
@@ -181,7 +188,8 @@ impl Gate {
         let (access, me) = (network.access.clone(), network.endpoint.id());
         let expulsion = async {
             let is_expelled = self.expulsion(peer, network).await;
-            // A revoked node lets the member close first. Only then does its application get the code.
+            // If this node is the revoked one, it waits for the member to close the connection
+            // first. The local application receives the error code only if the peer closes.
             if is_expelled && access.list().denies(&me) {
                 sleep(GRACE).await;
             }
@@ -195,8 +203,9 @@ impl Gate {
         }
     }
 
-    /// Returns `true` once `peer`, a member by `network`, is no longer one, or `false` once this node
-    /// has stopped. A peer that is merely unreachable stays a member.
+    /// Waits until `peer`, which was admitted in `network`, is no longer a member, and returns
+    /// `true`. Returns `false` if this node stops first. A peer that is merely unreachable stays a
+    /// member.
     async fn expulsion(&self, peer: PublicKey, mut network: Context) -> bool {
         let mut networks = self.networks.clone();
         loop {
@@ -211,7 +220,8 @@ impl Gate {
             if is_revoked && self.listings(&peer).is_empty() {
                 return true;
             }
-            // While this node lingers in the old network, the peer may still follow it.
+            // Keep retrying while this node is still in the old network, because the peer may yet
+            // switch to the new secret.
             let renewal = async {
                 loop {
                     let other = self.verify(peer).await;
@@ -246,7 +256,8 @@ impl Gate {
             let network = self.request_proof(peer).await;
             if network.is_none() {
                 sleep(GRACE).await;
-                // The proof of a listed peer may take until the timeout.
+                // The peer has appeared in the table meanwhile, so give `await_member` the rest of
+                // the timeout to get its proof.
                 if !self.listings(&peer).is_empty() {
                     sleep(VERIFY_TIMEOUT).await;
                 }
@@ -290,7 +301,8 @@ impl Gate {
         }
     }
 
-    /// Requests a proof from a listed peer, and waits for that or for one in a request of its own.
+    /// Requests a proof from a peer in the table, and waits until the peer has proved the secret,
+    /// either in the response or in a request of its own.
     async fn await_proof(&self, network: Context, peer: PublicKey) {
         tokio::select! {
             biased;

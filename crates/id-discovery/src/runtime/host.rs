@@ -66,8 +66,9 @@ pub(crate) struct Host {
     _watching: Option<AbortOnDropHandle<()>>,
 }
 
-/// A host, and the claim on its endpoint. Only an application's handles hold one, so that dropping
-/// the last frees the endpoint at once, although aborted tasks still hold the host.
+/// A host, and the exclusive claim on its endpoint. Only the application's handles hold this type,
+/// so dropping the last handle frees the endpoint at once, even while aborted tasks still hold the
+/// host.
 #[derive(Debug, Clone)]
 pub(crate) struct ClaimedHost {
     pub(crate) host: Arc<Host>,
@@ -199,7 +200,8 @@ impl Host {
         ))
     }
 
-    /// Returns the dial policy in `network`, without the scopes of bootstrap peers.
+    /// Returns the dial policy for `network`, without the address ranges that bootstrap peers would
+    /// add.
     pub(crate) fn policy(&self, network: &id_proto::Network) -> AddressPolicy {
         self.addresses.hubs.restrict(AddressPolicy::new(network).open(&self.endpoint.addr()))
     }

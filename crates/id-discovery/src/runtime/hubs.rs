@@ -34,22 +34,25 @@ use crate::{
     store::data_dir::{self, DataDir},
 };
 
-/// Pause between two scans of the table, per entry. Origin: they take under 1 % of a core.
+/// Pause between two scans of the table, per entry. Origin: scans then take under 1 % of a core.
 const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
-/// Minimum pause in a large network, whose table changes all the time in a surge. Origin: a fifth of
-/// the failure timeout.
+/// Minimum pause between scans in a large network, whose table changes constantly while many nodes
+/// join. Origin: this is a fifth of the default failure timeout.
 const LARGE_SCAN_GAP: Duration = Duration::from_secs(1);
-/// The first interval between requests for the outer address, if the NAT has changed the port.
-/// Origin: such a mapping may expire after 30 s.
+/// The initial interval between requests for the endpoint's outer address, if the NAT translates
+/// the port. Origin: such a NAT mapping may expire after 30 s.
 const MAPPING_INTERVAL: Duration = Duration::from_secs(25);
-/// The same otherwise. Origin: a guess; a provider changes the address once a day at most.
+/// The initial interval between those requests if the NAT preserves the port. Origin: a guess; a
+/// provider changes the address at most once a day.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(120);
-/// The growth of the interval while the address stays the same, and its limit. Origin: a request
-/// takes 20 kB, and a new address also ends the connections to the hubs, which triggers one.
+/// The factor by which the interval grows while the outer address stays the same, and the maximum
+/// interval. Origin: each request takes 20 kB. Long intervals are safe, because a new address also
+/// breaks the connections to the hubs, which triggers a request.
 const STABLE_FACTOR: u32 = 4;
 const MAX_STABLE_INTERVAL: Duration = Duration::from_secs(900);
-/// The same without a NAT, where the node notices a new address by itself. Origin: a guess.
-const UNTRANSLATED_INTERVAL: Duration = Duration::from_secs(3600);
+/// The interval between those requests without a NAT, where the node notices a new address by
+/// itself. Origin: a guess.
+const NO_NAT_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The handles of the task.
 #[derive(Clone)]
@@ -62,8 +65,9 @@ pub(super) struct HubTask {
 }
 
 impl HubTask {
-    /// Has the endpoint use the hubs of the last run, and the `given` ones. A dial that begins before
-    /// any hub is known cannot reach a peer behind NAT.
+    /// Configures the endpoint with the hubs saved in the last run and the `given` ones. This is
+    /// done at startup, because a dial that begins before any hub is known cannot reach a peer
+    /// behind NAT.
     pub(super) fn restore(&self, given: impl Iterator<Item = Hub>) {
         self.hubs.set(&self.context().network, self.load().into_iter().chain(given));
         let view = self.secrets.view.clone();
@@ -133,7 +137,8 @@ impl HubTask {
                 uplinks.connect().await;
                 changed.send_replace(());
             }
-            // A new connection may come from a new outer address.
+            // A new connection to a hub may come from a new outer address, so request that address
+            // again.
             changed.send_if_modified(|()| table.on_logins(&uplinks.logins(), clock.now().mono));
             for hub in table.start_checks(clock.now().mono) {
                 let met_at = routes.last_addr(&hub.candidate.id);
@@ -143,7 +148,9 @@ impl HubTask {
             let known: Vec<_> = known.collect();
             let ipv4_addrs = addresses.hubs.ipv4_addrs(endpoint.id());
             addresses.hubs.report(&known);
-            // After a restart, the hubs' announcements arrive later than the first response.
+            // Request the outer address again when the hubs' IPv4 addresses change. After a
+            // restart, the announcements that contain them arrive only after the first request has
+            // been answered.
             if addresses.hubs.ipv4_addrs(endpoint.id()) != ipv4_addrs
                 && endpoint.addr().ip_addrs().any(SocketAddr::is_ipv6)
             {
@@ -157,7 +164,7 @@ impl HubTask {
         }
     }
 
-    /// Adopts the hubs in the table, and returns the time until the next scan.
+    /// Updates `table` with the hubs in the peer table, and returns the time until the next scan.
     fn scan(&self, table: &mut HubTable, random: f64) -> Duration {
         let (context, view) = (self.context(), self.secrets.view.borrow().clone());
         let (roster, now) = (self.secrets.lock().roster().cloned(), context.clock.now());
@@ -230,9 +237,10 @@ impl HubTask {
             };
             let is_stable = std::mem::replace(&mut last, observed) == observed;
             wait = match observed {
-                // Hubs up to 0.1.4 never respond.
+                // The request for the IPv4 address has failed. Hubs up to 0.1.4 never respond to
+                // it, so retry rarely.
                 Some(addr) if needs_ipv4 && addr.is_ipv6() => MAX_STABLE_INTERVAL,
-                Some(addr) if is_own(addr) => UNTRANSLATED_INTERVAL,
+                Some(addr) if is_own(addr) => NO_NAT_INTERVAL,
                 Some(_) if is_stable => MAX_STABLE_INTERVAL.min(STABLE_FACTOR * wait),
                 Some(addr) if is_bound(addr.port()) => OBSERVE_INTERVAL,
                 Some(_) => MAPPING_INTERVAL,
@@ -250,7 +258,8 @@ impl HubTask {
     }
 }
 
-/// Warns once the table has a hub, for an endpoint that cannot use it.
+/// Logs a warning as soon as the table contains a hub. This runs only for an endpoint that cannot
+/// use hubs.
 pub(super) async fn warn_of_unused(mut view: watch::Receiver<Arc<View>>) {
     let is_hub = |it: &Arc<Entry>| it.announcement.tag(id_proto::hub::TAG).is_some();
     while !view.borrow_and_update().entries.iter().any(is_hub) {

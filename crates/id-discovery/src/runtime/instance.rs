@@ -27,13 +27,14 @@ use crate::{
     rpc::Responder,
 };
 
-/// Timeout for leaving a network. Origin: the sum of the timeouts of its steps.
+/// Timeout for leaving a network. Origin: this is the sum of the timeouts of the individual steps.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The handle to the tasks of one network. Dropping it aborts them without sending a leave.
 #[derive(Debug)]
 pub(crate) struct Instance {
-    /// The context of the first secret, with the access list of the one in use.
+    /// The context of the secret with which the node started. Its access list is that of the secret
+    /// now in use.
     pub(crate) context: Context,
     commands: mpsc::Sender<Command>,
     subscriptions: mpsc::Sender<Subscribe>,
@@ -70,9 +71,11 @@ impl Instance {
         self.context.view.clone()
     }
 
-    /// Returns where to dial `peer` for a connection that should outlast its direct path.
+    /// Adds relays to the address of `peer`, so that a connection to it survives the loss of its
+    /// direct path.
     pub(crate) fn with_relays(&self, peer: EndpointAddr) -> EndpointAddr {
-        // Members share their relays, and announce one only some seconds after their start.
+        // Members of a private network use the same relays, but announce one only some seconds
+        // after they start. Until then, assume that the peer uses this node's relay.
         let home = self.context.own_addr().relay_urls().next().cloned();
         let own = home.or_else(|| self.relays.borrow().first().cloned());
         let likely = own.filter(|_| self.context.network.is_private());
@@ -85,8 +88,8 @@ impl Instance {
 
     pub(crate) fn ticket(&self) -> Ticket {
         let (mut addr, network) = (self.context.own_addr(), &self.responder().network);
-        // Until the endpoint has a home relay, name a configured one: callers then try all of
-        // theirs (`at_relays`).
+        // Until the endpoint has a home relay, put a configured relay into the ticket. Callers then
+        // try all of their own relays (see `at_relays`).
         if addr.relay_urls().next().is_none()
             && let Some(relay) = self.relays.borrow().first()
         {
@@ -153,7 +156,8 @@ impl Instance {
         self.served.borrow().iter().for_each(|it| it.joined.leave());
     }
 
-    /// Stops serving the network unless it is the endpoint's last, and returns whether it is.
+    /// Stops serving the network, unless it is the endpoint's last one. Returns whether it is the
+    /// last one.
     #[cfg(feature = "blobs")]
     pub(crate) fn end(&self) -> bool {
         self.served.borrow().iter().any(|it| it.joined.end())

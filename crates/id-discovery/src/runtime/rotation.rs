@@ -61,7 +61,8 @@ pub(crate) struct Rotation {
     pub(crate) gate: Gate,
     served: Served,
 
-    /// The hosts through which the node joined its roster. They outlast a change of the seeds.
+    /// The hosts through which the node joined its roster. They remain seeds when the configured
+    /// seeds are replaced.
     invited_hosts: Vec<Seed>,
     requests: mpsc::Sender<Request>,
     task: AbortOnDropHandle<()>,
@@ -69,7 +70,8 @@ pub(crate) struct Rotation {
     hubs: Option<AbortOnDropHandle<()>>,
 }
 
-/// What the endpoint serves for the node. Dropping it stops that at once.
+/// The node's registration with the endpoint. Dropping it at once stops the node and the serving of
+/// its requests.
 #[derive(Debug)]
 struct Served {
     claimed: ClaimedHost,

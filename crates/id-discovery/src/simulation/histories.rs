@@ -1,7 +1,7 @@
 //! Checks the guarantees of the peer list under generated histories of overlapping faults.
 //!
-//! Dials reach a host by its id, as with a relay or DNS, so a change of address only breaks its
-//! connections. A data directory is current at a crash.
+//! Dials reach a host by its id, as with a relay or DNS, so a change of address only breaks the
+//! host's connections. A crash loses none of the state that belongs in the data directory.
 
 mod checker;
 mod cluster;
@@ -33,7 +33,8 @@ fn shrink(mut history: History, broken: Broken) -> History {
     history
 }
 
-/// Checks the history of each seed. A single one is shrunk if it fails.
+/// Checks the history of each seed. If there is only one seed and its history fails, that history
+/// is shrunk.
 fn check_seeds(seeds: Range<u64>, history_of: impl Fn(u64) -> History) {
     let mut n_failed = 0;
     for mut history in seeds.clone().map(history_of) {
@@ -72,7 +73,8 @@ fn more_generated_histories_keep_the_guarantees() {
     check_seeds(200..300, History::generate);
 }
 
-/// In each, only one or two pairs of hosts that were never linked can rejoin the network.
+/// In each of these histories, the network can be reconnected only through one or two pairs of
+/// hosts that have never been linked.
 #[test]
 fn rare_paths_through_nat_are_found() {
     for seed in [4512, 6971, 7377, 9707] {
@@ -80,7 +82,8 @@ fn rare_paths_through_nat_are_found() {
     }
 }
 
-/// Restarted neighbours lack the peers beyond a blocked bridge, and challenge these peers.
+/// Restarted neighbours do not list the peers on the far side of a blocked bridge host, and so
+/// challenge those peers.
 #[test]
 #[ignore = "long"]
 fn challenger_is_not_taken_for_a_witness() {
@@ -123,8 +126,9 @@ fn overloads_by_hand() {
     check_seeds(seeds_by_hand(300), History::overloaded);
 }
 
-/// The mass failures that isolate a survivor for 7 to 16 s. It starts its waits again, which
-/// docs/reference/failure-detection.md states as a limit, so the bound for continuing faults applies.
+/// The seeds whose mass failure isolates a survivor for 7 to 16 s. The survivor then restarts its
+/// timeouts, a limit that docs/reference/failure-detection.md documents. These seeds are therefore
+/// checked against the longer bound for continuing faults.
 const ISOLATING_SEEDS: [u64; 6] = [113, 168, 274, 293, 354, 371];
 
 #[test]
@@ -132,7 +136,8 @@ const ISOLATING_SEEDS: [u64; 6] = [113, 168, 274, 293, 354, 371];
 fn mass_failures_by_hand() {
     check_seeds(seeds_by_hand(400), |seed| {
         let mut history = History::mass_failure(seed);
-        // This fault affects no host, and with the recovery it lasts until the longer bound.
+        // This fault affects no host. It only makes the checker apply the longer bound, because the
+        // fault and its recovery time last until then.
         let lasting = Step::new(60.0, Fault::Delay(0), [], 75.0);
         history.steps.extend(ISOLATING_SEEDS.contains(&seed).then_some(lasting));
         history
@@ -150,7 +155,8 @@ fn survivors_of_mass_failures_remove_the_dead() {
     check_seeds(168..169, |seed| History { steps: steps.clone(), ..History::mass_failure(seed) });
 }
 
-/// The return of one survivor makes all ask whether the dead have left. One of them suffices.
+/// When one survivor returns, all survivors want to know whether the dead peers have left. One
+/// survivor's recall of each dead peer should suffice.
 #[test]
 #[ignore = "long"]
 fn survivors_share_the_recalls_of_the_dead() {
@@ -183,7 +189,8 @@ fn branch_office_loses_power() {
     );
 }
 
-/// The hub remembers no unverified spoke, and their connections lead to its old process.
+/// The hub has saved no spoke, because none was verified, and the spokes' connections still lead to
+/// the hub's old process.
 #[test]
 fn spokes_return_to_a_hub_that_restarts() {
     for (seed, n_spokes) in [(0, 2), (1, 3), (2, 6)] {
@@ -254,7 +261,8 @@ fn paused_node_holds_the_last_announcement_of_a_dead_one() {
     check_case(4, Rules::Secret, &Layout::open(5), &steps);
 }
 
-/// Each side removes peers that cannot hear of it, and whose next announcement is minutes away.
+/// Checks that partitions heal. Each side removes peers that cannot learn of their removal, and
+/// whose next announcement is minutes away.
 fn check_healing(n: usize, n_seeds: u64, lengths: &[f64]) {
     for length in lengths {
         for (fault, hosts) in [

@@ -37,7 +37,8 @@ use crate::{
 /// The age at which the swarm closes a link to a non-neighbour.
 const LINK_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The age from which the swarm takes a neighbour's second connection for a restart.
+/// If a neighbour opens a second connection when its first is older than this, the swarm assumes
+/// that the neighbour has restarted.
 const CROSSED_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// The release that a node runs.
@@ -101,7 +102,7 @@ pub(super) struct Reports {
 struct Inner {
     core: Core,
     first: Option<First>,
-    /// The one in use first.
+    /// The node's topics, starting with that of the secret in use.
     topics: Vec<Topic>,
     is_earlier: bool,
     started_at: Duration,

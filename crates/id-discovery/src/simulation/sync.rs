@@ -106,7 +106,8 @@ fn scattered_crashes_are_no_mass_failure() {
     assert!(n_syncs <= 5, "{n_syncs} syncs");
 }
 
-/// A merge rebroadcasts only 64 entries of each half.
+/// When partitions merge, only 64 entries of each half are rebroadcast, so syncs must deliver the
+/// rest.
 #[test]
 #[ignore = "long"]
 fn halves_of_90_nodes_merge_within_a_minute() {

@@ -13,7 +13,8 @@ const fn secs(n: u64) -> Duration {
 }
 
 const MINUTE: Duration = secs(60);
-/// Upper bound for removing a crashed node: four intervals, a sweep and a probe.
+/// Upper bound for removing a crashed node. It covers four announcement intervals, a sweep and a
+/// probe.
 const REMOVAL_LIMIT: Duration = secs(200);
 
 pub(super) fn report(line: &str) {
@@ -90,8 +91,8 @@ fn broadcasts_arrive_about_once() {
     assert!(ratio <= 1.15, "{ratio}");
 }
 
-/// This happens after a power cut or a secret rotation. All nodes then have the same neighbours,
-/// and none has a free slot.
+/// Simultaneous starts happen after a power cut or a secret rotation. All nodes then have the same
+/// neighbours, and none has a free slot.
 #[test]
 #[ignore = "long"]
 fn simultaneous_starts_settle() {
@@ -338,7 +339,8 @@ fn check_healing(cases: &[(u64, usize, Duration)]) {
         let mut network = converged(seed, n, Release::Current);
         network.forget_seeds();
         if cut > 60 * MINUTE {
-            // Polls of the failure detector are most of the work, and this makes them rare.
+            // Polls of the failure detector take most of the simulation's time, and a long failure
+            // timeout makes them rare.
             network.set_failure_timeouts(|_| 25);
         }
         network.run_for(MINUTE);

@@ -19,9 +19,11 @@ const FRAME_BYTES: u64 = 4 + 6;
 const ACK_BYTES: u64 = PACKET_BYTES + 10;
 /// QUIC's `max_ack_delay`.
 const ACK_DELAY: Duration = Duration::from_millis(25);
-/// The longest gap between two retransmissions. Origin: noq.
+/// The longest gap between two retransmissions. Origin: noq, iroh's QUIC implementation, has this
+/// limit.
 pub(super) const MAX_PTO: Duration = Duration::from_secs(2);
-/// The timeout of a handshake packet, which doubles. Origin: QUIC's initial round trip of 333 ms.
+/// The initial retransmission timeout of a handshake packet, which doubles with each loss. Origin:
+/// it follows from QUIC's initial round-trip estimate of 333 ms.
 const HANDSHAKE_PTO: Duration = Duration::from_secs(1);
 /// Packets of a handshake that must all arrive.
 const HANDSHAKE_PACKETS: usize = 3;
@@ -33,9 +35,10 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) struct Faults {
     /// Until when the process is stopped. Its socket buffers the packets.
     pub(super) paused_until: Duration,
-    /// Among how many processes its processor is shared; zero if it has no limit.
+    /// The number of processes that share the node's processor, or zero if its processor time is
+    /// unlimited.
     pub(super) n_sharing: u32,
-    /// The time that its work has taken since it was last throttled.
+    /// The processor time that the node has used since it was last throttled.
     pub(super) debt: Duration,
     pub(super) throttled_until: Duration,
     /// Whether it receives no packets.
@@ -44,7 +47,8 @@ pub(super) struct Faults {
     pub(super) delay: Duration,
     /// The loss rate of its packets, in both directions.
     pub(super) loss: f64,
-    /// One bit per one-way block: a packet is dropped if its sender and its receiver share one.
+    /// Bit sets with one bit per one-way block. A packet is dropped if its sender's `blocked_from`
+    /// and its receiver's `blocked_to` have a bit in common.
     pub(super) blocked_from: usize,
     pub(super) blocked_to: usize,
 }
@@ -74,9 +78,11 @@ pub(super) struct End {
     n_timeouts: u32,
     /// When the retransmission timer expires.
     retransmit_at: Option<Duration>,
-    /// When the last acknowledged packet was sent. Frames of the same instant share it.
+    /// When the last acknowledged packet was sent. Frames sent at that same instant are added to
+    /// that packet.
     sent_at: Option<Duration>,
-    /// When the last packet of this end arrives, and the last one of the peer.
+    /// When the last packet sent by this end arrives at the peer, and in `heard_at` when the peer's
+    /// last packet arrives here.
     arrives_at: Duration,
     heard_at: Duration,
 }
@@ -179,7 +185,7 @@ impl World<'_> {
         let (me, now) = (self.me, self.now());
         let theirs = self.end(peer, me, link);
         let is_open = !theirs.is_closed && !theirs.is_broken && self.network.nodes[peer].is_alive;
-        let arrival = self.passage(me, peer, now).filter(|_| is_open);
+        let arrival = self.arrival_time(me, peer, now).filter(|_| is_open);
         let end = self.end(me, peer, link);
         end.counters.sent += 1;
         let len = PACKET_BYTES + end.unacknowledged;
@@ -196,7 +202,7 @@ impl World<'_> {
         let theirs = self.end(peer, me, link);
         theirs.receive(arrival, LinkCounters { received: 1, ..LinkCounters::default() });
         theirs.counters.sent += 1;
-        let Some(acknowledged) = self.passage(peer, me, arrival + ACK_DELAY) else {
+        let Some(acknowledged) = self.arrival_time(peer, me, arrival + ACK_DELAY) else {
             self.end(peer, me, link).n_dropped += 1;
             return self.arm_timer(peer, link);
         };
@@ -235,7 +241,7 @@ impl World<'_> {
         }
     }
 
-    /// Closes this end. The last frames and the close are never lost to chance.
+    /// Closes this end. The last frames and the close are exempt from random packet loss.
     pub(super) fn close(&mut self, peer: Id, link: u64) {
         let (me, arrival) = (self.me, self.now() + self.latency(peer));
         let end = self.end(me, peer, link);
@@ -258,7 +264,7 @@ impl World<'_> {
     }
 
     /// Returns when a packet that is sent at `at` is received, unless it is lost.
-    fn passage(&mut self, from: Id, to: Id, at: Duration) -> Option<Duration> {
+    fn arrival_time(&mut self, from: Id, to: Id, at: Duration) -> Option<Duration> {
         let is_lost = !self.carries(from, to) || self.loses_packet(from, to);
         let latency = self.latency(if from == self.me { to } else { from });
         let faults = &self.network.faults;

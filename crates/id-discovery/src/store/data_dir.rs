@@ -92,7 +92,8 @@ pub use crate::core::keyring::history::SecretHistory;
 pub struct DataDir {
     path: PathBuf,
     peer_cache: Mutex<PeerCache>,
-    /// Orders the writes of the cache. Its own lock is never held during one: the runtime takes it.
+    /// Serialises the writes of the cached peers to disk. The lock of `peer_cache` is not held
+    /// during a write, because async tasks take that lock and must not block.
     peer_writes: Mutex<()>,
     /// The highest sequence number reserved in this run.
     reserved_seq: Mutex<u64>,
@@ -103,7 +104,8 @@ pub struct DataDir {
 }
 
 const SETTINGS: &str = "settings.json";
-/// Maximum length of the settings file. Origin: ten times what flags may hold on Linux.
+/// Maximum length of the settings file. Origin: this is ten times the amount that command-line
+/// flags can hold on Linux.
 const MAX_SETTINGS_LEN: u64 = 2 * 1024 * 1024;
 const RELAY_TOKEN: &str = "relay-token";
 const PEERS: &str = "peers";

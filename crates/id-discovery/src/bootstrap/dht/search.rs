@@ -1,10 +1,10 @@
 //! Sans-IO state machine of the DHT rendezvous: when to poll, which peers to join, and when and
 //! where to publish a record.
 //!
-//! A DHT node keeps one record per slot, and its author may be gone. Isolated nodes therefore use a
-//! separate slot, where they overwrite only each other, and write until they read their own record
-//! back. Among connected nodes, one record serves a whole partition, and they take [`turns`] for as
-//! long as they see each other's records.
+//! A DHT node keeps only one record per slot, and that record's author may be gone. Isolated nodes
+//! therefore use a separate slot, where they overwrite only each other's records, and repeat the
+//! write until they read their own record back. Connected nodes need only one record per partition,
+//! so they take [`turns`] at polling for as long as they see each other's records.
 //!
 //! On the public network, any attacker can overwrite these records. So isolated nodes, and nodes
 //! whose records do not persist, also write to a random slot and announce its number (BEP 5). The
@@ -39,17 +39,20 @@ use super::{
 use crate::core::{Counts, Now, Role, View};
 use crate::net::status::DhtOutcome;
 
-/// Timeout of a poll or a write on a fast [`Line`]. Origin: distributed-topic-tracker.
+/// Timeout of a poll or a write on a fast [`Line`]. Origin: distributed-topic-tracker uses the same
+/// timeout.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The sequence number of every record in the tracker's slots. Origin: distributed-topic-tracker.
+/// The sequence number of every record in the slots shared with distributed-topic-tracker. Origin:
+/// that crate uses the same number.
 pub(super) const TRACKER_SEQ: i64 = i64::MAX;
-/// The sequence number of every record in an announced slot. DHT nodes that follow BEP 44 refuse to
-/// replace the maximum.
+/// The sequence number of every record in an announced slot. It is the maximum, so DHT nodes that
+/// follow BEP 44 refuse to overwrite the record.
 pub(super) const ANNOUNCED_SEQ: i64 = i64::MAX;
 /// Maximum number of peers that a connected node joins per poll. Origin: distributed-topic-tracker.
 pub(super) const MAX_MERGES: usize = 2;
-/// Maximum number of authors' neighbours tried per poll. Origin: those of ten authors. The limit is
-/// separate from that of authors, so that invented neighbours cannot crowd out real authors.
+/// Maximum number of peers that one poll tries from the neighbour lists in records. Origin: this
+/// covers the neighbours of ten authors. Authors have a separate limit, so that invented neighbours
+/// cannot crowd out real authors.
 pub(super) const MAX_NAMED: usize = 50;
 
 /// The rendezvous state machine of one network.
@@ -59,14 +62,16 @@ pub(crate) struct Search {
     me: PublicKey,
     role: Role,
     schedule: PollSchedule,
-    /// The start of this node's next turn, while that replaces the schedule.
+    /// When this node's next turn at polling starts. If set, it overrides `schedule`.
     turn: Option<Duration>,
-    /// Replaces the schedule while the node is alone.
+    /// The slower schedule of a node that has long found no peer. If set, it overrides `turn` and
+    /// `schedule`.
     standby: Option<Standby>,
-    /// The last time that the node had a neighbour, found a foreign value or failed to write.
+    /// The last time that the node had a neighbour, read a value that it had not written, or failed
+    /// to write. Standby begins a fixed time after this.
     active_at: Duration,
     line: Line,
-    /// The number of polls since the start or the last move.
+    /// The number of polls since the start or the last `Event::Moved`.
     n_polls: u32,
     rng: StdRng,
     view: Arc<View>,
@@ -76,8 +81,8 @@ pub(crate) struct Search {
     /// The highest sequence numbers seen in the `Connected` and `Isolated` slots of this minute and
     /// the previous one.
     newest: BTreeMap<SlotId, i64>,
-    /// The slots of its own minute, except the tracker's, in which the last poll found this node's
-    /// record.
+    /// The slots in which the last poll found this node's own record. Only slots of that poll's
+    /// minute are included, and the tracker's slot is not.
     kept: BTreeSet<SlotId>,
     /// Whether the node may announce a slot, which reveals its IP address.
     shows_address: bool,
@@ -86,7 +91,7 @@ pub(crate) struct Search {
     /// The last minute in which the node wrote to the `Connected` slot.
     connected_in: Option<u64>,
     /// Whether the node's records in the `Connected` slot are blocked or overwritten.
-    is_hidden: bool,
+    is_record_suppressed: bool,
     attempts: Attempts,
     status: Status,
     reported: String,
@@ -124,7 +129,7 @@ impl Search {
             shows_address: true,
             announced_in: None,
             connected_in: None,
-            is_hidden: false,
+            is_record_suppressed: false,
             attempts: Attempts::default(),
             status: Status::default(),
             reported: String::new(),
@@ -268,17 +273,19 @@ impl Search {
         self.poll = Some(Poll::new(minute, slots, until));
     }
 
-    /// Returns whether this poll omits the slots that only serve tracker peers and resist attackers.
-    /// On a narrow line, where queries run one by one, two in three polls of an isolated node do.
+    /// Returns whether this poll skips the tracker's slots and the announced slots, which are
+    /// needed only to find peers of distributed-topic-tracker and to resist attackers. On a narrow
+    /// line, where queries run one at a time, an isolated node skips them in two of three polls.
     fn is_brief(&self) -> bool {
         self.line.is_narrow && self.is_isolated() && !self.n_polls.is_multiple_of(3)
     }
 
-    /// Returns whether to read announced slots: if the node is isolated, was so recently (others
-    /// may still be), or is hidden.
+    /// Returns whether to read the announced slots. They are read if the node is isolated, if it
+    /// has recently announced a slot itself (other nodes may still be isolated), or if its records
+    /// in the `Connected` slot are blocked or overwritten.
     fn reads_announced(&self, minute: u64) -> bool {
         let has_announced = self.announced_in.is_some_and(|last| last + 1 >= minute);
-        self.is_isolated() || has_announced || self.is_hidden
+        self.is_isolated() || has_announced || self.is_record_suppressed
     }
 
     /// Returns the slots to poll. They include the previous minute's, because the current minute
@@ -332,26 +339,28 @@ impl Search {
         self.report();
     }
 
-    /// Writes the records that `poll` found missing, and schedules the next one.
+    /// Writes the records that `poll` found missing, and schedules the next poll.
     fn follow_up(&mut self, poll: &Poll, now: Now) {
         self.kept.clone_from(&poll.kept);
         if !poll.kept.is_empty() {
             self.status.published = Some(Ok(()));
         } else if !self.is_isolated() {
-            // Another node's record leads to this one, or a write follows below.
+            // The node's own record is missing, but that is no failure: either another node's
+            // record leads to this partition, or the node writes one below.
             self.status.published = None;
         }
         let n_authors = poll.authors.len();
         let connected = SlotId::new(SlotKind::Connected, poll.minute);
         let writes = !self.is_isolated() && !poll.covered.contains(&connected);
         if !self.is_isolated() {
-            self.is_hidden = writes && (self.is_hidden || self.is_taken(connected));
+            self.is_record_suppressed =
+                writes && (self.is_record_suppressed || self.is_taken(connected));
         }
         if writes && !self.is_blocked(connected) {
             self.connected_in = Some(poll.minute);
             self.publish(connected, now);
         }
-        if self.is_hidden && !poll.is_announced() {
+        if self.is_record_suppressed && !poll.is_announced() {
             self.publish_announced(poll.minute, now);
         }
         let tracker = SlotId::new(SlotKind::Tracker, poll.minute);
@@ -361,13 +370,15 @@ impl Search {
         let expects_changes = writes || self.is_isolated() && n_authors > 0;
         let more = if expects_changes { More::Soon } else { More::Later };
         self.schedule.on_polled(now.mono, more, self.rng.random());
-        // Members without the DHT miss their turns. A node that sees no other's record fills in.
-        let is_shared = poll.is_shared && !self.is_hidden && poll.n_merges == 0;
+        // Members that do not use the DHT miss their turns. A node that sees no record of another
+        // member therefore polls on its own schedule instead of waiting for its turn.
+        let is_shared = poll.is_shared && !self.is_record_suppressed && poll.n_merges == 0;
         self.turn = self.next_turn(now).filter(|_| is_shared);
         let minute = minute_of(now.unix);
         let is_findable = self.kept.contains(&SlotId::new(SlotKind::Isolated, minute));
         if self.is_isolated() && is_findable && now.mono >= self.active_at + standby::AFTER {
-            // The first poll is the write for the next even minute.
+            // Start standby in an odd minute, so that its first step prepares the record for the
+            // next even minute.
             self.standby = Some(Standby::new(minute | 1, self.rng.random(), now));
         }
     }

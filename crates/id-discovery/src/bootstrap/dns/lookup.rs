@@ -25,8 +25,8 @@ use crate::net::{
     resolver::{IpVersion, lookup_version, records::srv},
 };
 
-/// Maximum number of peers, SRV targets or addresses taken from one name. Origin: HyParView's
-/// passive view.
+/// Maximum number of peers, SRV targets or addresses taken from one name. Origin: this is the size
+/// of HyParView's passive view.
 const MAX_PER_NAME: usize = 30;
 
 /// A configured source of peers.
@@ -97,7 +97,8 @@ impl Lookup {
     }
 
     /// Resolves `query`, bypassing the endpoint's cache, which keeps negative responses for up to
-    /// an hour. If a host has addresses of the `only` version, the other may be left out.
+    /// an hour. If `only` is set and the host has addresses of that IP version, the other version
+    /// may not be queried.
     pub(super) async fn resolve(
         &self,
         query: &Query,
@@ -161,7 +162,7 @@ impl Lookup {
         Ok(Records { foreign_ticket: txt.foreign, exposes_secret: txt.has_secret, ..records })
     }
 
-    /// Returns the addresses of the SRV targets of `name`, else its own.
+    /// Returns the addresses of the SRV targets of `name`, or else the addresses of `name` itself.
     async fn service_addrs(
         &self,
         resolver: &DnsResolver,
@@ -186,16 +187,17 @@ impl Lookup {
         let why = if addrs.is_empty() { if_none } else { "no address of a bound IP version" };
         let bound = self.endpoint.bound_sockets();
         addrs.retain(|addr| bound.iter().any(|socket| socket.is_ipv4() == addr.is_ipv4()));
-        addrs.sort_by_cached_key(|addr| SUBSET.hash_one(addr));
+        addrs.sort_by_cached_key(|addr| SUBSET_HASHER.hash_one(addr));
         addrs.dedup();
         addrs.truncate(MAX_PER_NAME);
         Records { why_empty: addrs.is_empty().then(|| why.to_owned()), addrs, ..Records::default() }
     }
 }
 
-/// Order in which long record sets are cut: stable between lookups, so that nothing is probed
-/// again, and different in each process, so that the load is spread.
-static SUBSET: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+/// The hasher that decides which records are kept when a name has too many. The choice is stable
+/// between lookups, so that no address is probed again, and differs between processes, so that the
+/// load is spread.
+static SUBSET_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 async fn socket_addrs(
     resolver: &DnsResolver,
@@ -210,7 +212,8 @@ async fn srv_addrs(resolver: &DnsResolver, name: &str) -> Result<Vec<SocketAddr>
     let mut targets = srv(name).await.map_err(|error| format!("SRV lookup failed: {error}"))?;
     // The target "." means that the service is not available (RFC 2782).
     targets.retain(|srv| srv.port != 0 && srv.target.parse::<HostPort>().is_ok());
-    targets.sort_by_cached_key(|srv| (srv.priority, SUBSET.hash_one((&srv.target, srv.port))));
+    targets
+        .sort_by_cached_key(|srv| (srv.priority, SUBSET_HASHER.hash_one((&srv.target, srv.port))));
     targets.truncate(MAX_PER_NAME);
     let lookups = targets.into_iter().map(|srv| async move {
         let absolute = format!("{}.", srv.target.trim_end_matches('.'));

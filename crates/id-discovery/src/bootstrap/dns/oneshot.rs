@@ -13,7 +13,8 @@ use super::{
 };
 use crate::net::HostConfig;
 
-/// Timeout of checking a name. Origin: the second name server is queried after 5 s.
+/// Timeout for checking a name. Origin: it leaves time for the second name server, which is queried
+/// after 5 s.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns the first node that responds at an address of `seed` and, if `network` is private,
@@ -27,7 +28,8 @@ pub async fn resolve_seed(
     network: &Network,
     seed: &Seed,
 ) -> Result<EndpointAddr, String> {
-    // Unlike a plain client's, this proof also works with nodes that predate `Authenticate`.
+    // Use the node's own way to request a proof. Unlike a plain client's, it also works with nodes
+    // that predate `Authenticate`.
     let prove = |network, id, addr| probe::authenticate(endpoint, network, id, addr);
     id_client::hosts::resolve_seed(endpoint, network, seed, prove).await.map_err(|it| it.message)
 }
@@ -45,7 +47,8 @@ impl Location {
         self.0.to_string()
     }
 
-    /// Returns the nodes there, which have proved nothing, or the reason why there are none.
+    /// Returns the nodes at this location, or the reason why there are none. The nodes have not
+    /// proved membership of any network.
     pub(crate) async fn nodes(
         &self,
         endpoint: &Endpoint,
@@ -65,8 +68,8 @@ impl Location {
     }
 }
 
-/// Resolves `names` and the named seeds as a node does. Returns each name with the reason why it
-/// yields nothing, if so.
+/// Resolves `names` and the seeds that have host names, as a node does. Returns each name with
+/// `Ok`, or with the reason why it yields no peer or address.
 pub async fn check_names(
     endpoint: &Endpoint,
     network: &Network,

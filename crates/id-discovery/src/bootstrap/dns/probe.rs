@@ -12,14 +12,17 @@ use tokio::time::{sleep, timeout};
 
 use crate::net::{Context, admission::request_proof};
 
-/// Delay before a silent address is also knocked at. Origin: QUIC's first retransmission.
+/// Delay before an address that has not responded to the handshake is also sent a knock. Origin:
+/// QUIC's first retransmission comes after this time.
 const KNOCK_DELAY: Duration = Duration::from_secs(1);
-/// Timeout of each step of a brief probe. Origin: it ends before that retransmission.
+/// Timeout of each step of a brief probe. Origin: the step ends just before QUIC's first
+/// retransmission.
 const BRIEF_TIMEOUT: Duration = Duration::from_millis(900);
-/// Timeout of the authentication. Origin: two round trips and two retransmissions.
+/// Timeout of the authentication. Origin: it allows for two round trips and two retransmissions.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Like [`server_key`], also through a firewall that passes only the endpoint's own port.
+/// Like [`server_key`], but falls back to a knock, which passes a firewall that admits only the
+/// endpoint's own port.
 pub(super) async fn node_key(context: &Context, addr: SocketAddr) -> Result<PublicKey, ProbeError> {
     let knock = async {
         sleep(KNOCK_DELAY).await;

@@ -22,22 +22,25 @@ use crate::{
 /// First retry delay; it doubles with each attempt. Origin: nodes that start together appear within
 /// a second.
 const FIRST_DELAY: Duration = Duration::from_millis(500);
-/// Maximum lookup interval of a node without neighbours. Origin: the TTL of Kubernetes' records.
+/// Maximum lookup interval of a node without neighbours. Origin: Kubernetes' DNS records have this
+/// TTL.
 const ISOLATED_INTERVAL: Duration = Duration::from_secs(5);
-/// The number of lookups after which that node slows down. Origin: they take a minute.
+/// The number of lookups after which a node without neighbours switches to the longer interval.
+/// Origin: these lookups take about a minute.
 const QUICK_LOOKUPS: u32 = 16;
-/// Its lookup interval from then on, and the random extra. Origin: a hub at a new address is used
-/// within 30 s.
-const WAITING_INTERVAL: Duration = Duration::from_secs(20);
-const WAITING_SPREAD: Duration = Duration::from_secs(4);
+/// The lookup interval of a node that is still without neighbours after `QUICK_LOOKUPS`, and the
+/// maximum random delay added to it. Origin: a hub that moves to a new address is then used within
+/// 30 s.
+const LONG_ISOLATED_INTERVAL: Duration = Duration::from_secs(20);
+const LONG_ISOLATED_JITTER: Duration = Duration::from_secs(4);
 /// Maximum lookup interval of a node with neighbours. Origin: partitions merge within a minute of a
 /// record's change.
 const CONNECTED_INTERVAL: Duration = Duration::from_secs(30);
 /// Lookup interval of TXT records whose peers are all present. Origin: a guess; they are edited by
 /// hand.
 const SETTLED_INTERVAL: Duration = Duration::from_secs(600);
-/// Maximum interval between probes of one address. Origin: the overlay's interval for configured
-/// peers.
+/// Maximum interval between probes of one address. Origin: the overlay retries configured peers at
+/// the same interval.
 const PROBE_INTERVAL: Duration = Duration::from_secs(20);
 /// Rate of all probes, which bounds tasks, sockets and the traffic that a forged response can
 /// cause. Origin: the burst covers the addresses of one name.
@@ -60,12 +63,14 @@ pub(super) enum Task {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ProbeKind {
     Full,
-    /// Without a knock: silence means overload here, not a firewall.
+    /// A probe without a knock. The address has refused a handshake before, so a missing response
+    /// indicates overload and not a firewall.
     Busy,
-    /// Without retransmissions: the address has long been silent.
+    /// A probe without retransmissions, for an address that has not responded for a long time.
     Brief,
-    /// Without a knock either: the node that was there is redialled from the endpoint's own port.
-    BriefKey,
+    /// A probe without retransmissions and without a knock, for an address at which a member once
+    /// responded. That member is redialled from the endpoint's own port anyway.
+    BriefWithoutKnock,
 }
 
 #[derive(Debug)]
@@ -90,7 +95,8 @@ struct Name {
 #[derive(Debug, Default)]
 struct Target {
     result: Option<Result<PublicKey, ProbeError>>,
-    /// Whether a handshake from another port than the endpoint's was refused, and so got through.
+    /// Whether the address has refused a probe's handshake. That handshake came from a port other
+    /// than the endpoint's, so the refusal shows that no firewall blocks such ports.
     has_refused: bool,
     /// Whether a member has ever responded at the address.
     had_member: bool,
@@ -227,7 +233,8 @@ impl Schedule {
         };
         name.timer.finish(now, max, &mut self.rng);
         if self.is_isolated && name.timer.n_attempts > QUICK_LOOKUPS {
-            name.timer.due = now + WAITING_INTERVAL + WAITING_SPREAD.mul_f64(self.rng.random());
+            name.timer.due =
+                now + LONG_ISOLATED_INTERVAL + LONG_ISOLATED_JITTER.mul_f64(self.rng.random());
         }
         let mut due = now;
         for addr in &name.records.addrs {
@@ -246,7 +253,8 @@ impl Schedule {
         now: Duration,
     ) {
         if let Some(target) = self.targets.get_mut(&addr) {
-            // A refusal costs a busy node little, and it may soon have time.
+            // Refusing a handshake costs a busy node little, and it may soon have capacity again.
+            // An isolated node therefore retries sooner, with a linear back-off.
             let is_waiting = self.is_isolated && result == Err(ProbeError::Refused);
             target.has_refused = result.is_err() && (target.has_refused || is_waiting);
             target.had_member |= result.is_ok();
@@ -264,7 +272,7 @@ impl Schedule {
                 result: Some(Err(ProbeError::NoResponse)), timer, had_member, ..
             }) if backoff::is_brief(timer.n_attempts) => {
                 if *had_member {
-                    ProbeKind::BriefKey
+                    ProbeKind::BriefWithoutKnock
                 } else {
                     ProbeKind::Brief
                 }
@@ -457,7 +465,7 @@ mod tests {
             schedule.on_probe(addr(port), Err(ProbeError::NoResponse), START);
         }
         let kinds = [1, 2].map(|port| schedule.probe_kind(&addr(port)));
-        assert_eq!(kinds, [ProbeKind::BriefKey, ProbeKind::Brief]);
+        assert_eq!(kinds, [ProbeKind::BriefWithoutKnock, ProbeKind::Brief]);
     }
 
     #[test]

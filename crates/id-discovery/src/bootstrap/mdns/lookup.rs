@@ -18,10 +18,11 @@ use iroh::address_lookup::{AddressLookup, Error, Item};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Time to listen. Origin: the first query is repeated after a second, and a response may be delayed
-/// by another.
+/// How long a search listens for responses. Origin: the first query is repeated after one second,
+/// and a response may be delayed by another second.
 const LISTEN_TIME: Duration = Duration::from_secs(3);
-/// Maximum number of nodes that are remembered. Origin: the hosts of a large link.
+/// Maximum number of nodes that are remembered. Origin: this covers the hosts of a large local
+/// network.
 const MAX_NODES: usize = 1024;
 
 type Search = (watch::Receiver<BTreeMap<PublicKey, EndpointAddr>>, AbortOnDropHandle<()>);
@@ -31,7 +32,8 @@ type Search = (watch::Receiver<BTreeMap<PublicKey, EndpointAddr>>, AbortOnDropHa
 pub struct LanLookup(Arc<Mutex<Option<Search>>>);
 
 impl LanLookup {
-    /// Starts a search for the nodes of `network`. A dial waits until it finds that node, or ends.
+    /// Starts a search for the nodes of `network`. A dial then waits until the search finds the
+    /// dialled node or ends.
     pub fn search(&self, network: &Network) {
         let ((sender, found), tag) = (watch::channel(BTreeMap::new()), network.tag());
         let on_found = move |peer: &EndpointAddr| {

@@ -1,10 +1,13 @@
-//! Holds back the announcements of newcomers in a surge, until a packet goes to the neighbour anyway.
+//! Batches the announcements of new peers while many nodes join (a surge). A neighbour's batch is
+//! held back until a packet is sent to that neighbour anyway, or the batch time expires.
 //!
-//! A packet costs more than the signatures in it. Batches go to all neighbours: concurrent broadcasts
-//! and changing links would keep breaking Plumtree's tree, and its paths are several times longer.
+//! Sending a packet costs more than verifying the signatures in it. Batches go to all neighbours
+//! instead of along Plumtree's tree, because concurrent broadcasts and changing links would keep
+//! breaking the tree, and its paths are several times longer.
 //!
-//! The two ends of a link usually hold much the same batch. The first to send only advertises a long
-//! one, and Plumtree requests what is missing. The other end responds with the rest of its own.
+//! The two ends of a link usually hold much the same batch. If its batch is long, the end that
+//! sends first therefore sends only an `IHave`, and the other end's Plumtree requests the missing
+//! broadcasts. The other end then responds with the part of its own batch that was not advertised.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,15 +19,18 @@ use crate::{
     gossip::wire::{self, MessageId},
 };
 
-/// Number of items at which a batch is sent early. Origin: an eighth of a link's send queue.
+/// Number of items at which a batch is sent early. Origin: this is an eighth of the capacity of a
+/// link's send queue.
 const MAX_ITEMS: usize = 64;
-/// A batch with more broadcasts is advertised. Origin: that many share one packet.
+/// Maximum number of broadcasts that a batch sends in full. A longer batch is only advertised with
+/// an `IHave`. Origin: this many broadcasts fit into one packet.
 const MAX_PUSHED: usize = 4;
-/// The delay of a response, in which the rest of the neighbour's batch arrives. Origin: a fifth of
-/// the time for which QUIC delays the acknowledgement, whose packet the response shares.
+/// Delay before responding to a neighbour's batch, so that the rest of that batch can arrive first.
+/// Origin: this is a fifth of QUIC's acknowledgement delay, so the response can still share a
+/// packet with the acknowledgement.
 const RESPONSE_DELAY: Duration = Duration::from_millis(5);
-/// A batch waits for at least this fraction of its time, or two neighbours would keep responding to
-/// each other. Origin: a guess.
+/// A batch is sent in response to a neighbour only after it has waited for the batch time divided
+/// by this number. Otherwise two neighbours would keep responding to each other. Origin: a guess.
 const MIN_WAIT_DIVISOR: u32 = 8;
 
 #[derive(Debug, Default)]
@@ -37,7 +43,8 @@ pub(super) struct Batches {
 #[derive(Debug)]
 struct Batch {
     since: Duration,
-    /// When to send the batch in full: as the response to the neighbour's, or ahead of a broadcast.
+    /// If set, the time at which the batch is sent in full instead of being advertised. It is set
+    /// when the batch responds to the neighbour's batch, or must precede an unbatched broadcast.
     push_at: Option<Duration>,
     items: Vec<Item>,
 }
@@ -75,7 +82,8 @@ impl Batch {
         self.push_at.unwrap_or(Duration::MAX).min(self.since + time)
     }
 
-    /// Returns the frames, with only the ids of the broadcasts if there are many.
+    /// Returns the frames to send. If the batch has many broadcasts and need not be sent in full,
+    /// one `IHave` with their ids replaces them.
     fn advertised(mut self) -> impl Iterator<Item = Vec<u8>> {
         let ids: Vec<_> = self.items.iter().filter_map(Item::id).collect();
         let is_long = self.push_at.is_none() && ids.len() > MAX_PUSHED;
@@ -95,7 +103,7 @@ impl Batches {
         self.by_peer.contains_key(peer)
     }
 
-    /// Drops the frame for a neighbour that has the broadcast.
+    /// Removes a broadcast from the batch for `peer`, which has sent or advertised that broadcast.
     pub(super) fn on_offer(&mut self, peer: &PublicKey, content: MessageId) {
         if let Some(batch) = self.by_peer.get_mut(peer) {
             batch.items.retain(|it| it.id() != Some(content));
@@ -105,7 +113,7 @@ impl Batches {
         }
     }
 
-    /// Drops the roster's records for a neighbour that has sent them.
+    /// Removes the roster records that `peer` has just sent from the batch for `peer`.
     pub(super) fn on_update(&mut self, peer: &PublicKey, theirs: &RosterUpdate) {
         for item in self.by_peer.get_mut(peer).into_iter().flat_map(|it| &mut it.items) {
             if let Item::Roster(update) = item {
@@ -124,8 +132,9 @@ impl Batches {
         items.map(move |it| Output::Send(peer, it.into_frame()))
     }
 
-    /// Puts the batches that are due before `outputs`: those that have waited for `time`, and those
-    /// that can share a packet with an output, or with the acknowledgement to `sender`.
+    /// Inserts the batches that are due at the front of `outputs`. A batch is due once it has
+    /// waited for `time` or is full, or if it can share a packet with one of `outputs` or with the
+    /// acknowledgement to `sender`.
     pub(super) fn release(
         &mut self,
         outputs: &mut Vec<Output>,
@@ -134,7 +143,8 @@ impl Batches {
         now: Duration,
     ) {
         let is_due = |peer: &PublicKey, batch: &mut Batch| {
-            // Keys compare in constant time, which is slow, and this runs for each frame.
+            // Compare the bytes, because keys compare in constant time, which is too slow for code
+            // that runs for each frame.
             let is_peer = |it: &PublicKey| it.as_bytes() == peer.as_bytes();
             let is_sender = sender.as_ref().is_some_and(is_peer);
             let has_waited = now >= batch.since + time / MIN_WAIT_DIVISOR;
@@ -144,7 +154,8 @@ impl Batches {
             let mut has_packet = false;
             for output in outputs.iter() {
                 let Output::Send(to, frame) = output else { continue };
-                // The sender gets a broadcast only in response to its `Graft`.
+                // A broadcast goes back to the sender only in response to its `Graft`, so it is a
+                // repair too.
                 let is_repair = wire::is_graft(frame) || is_sender && wire::is_broadcast(frame);
                 has_packet |= is_peer(to) && (has_waited || !is_repair);
                 // A suspicion must not overtake the announcement that it refers to.

@@ -11,15 +11,15 @@ use crate::core::{scale::ENOUGH_NEIGHBOURS, timings::SURGE};
 /// Refusals in a row after which a node with enough neighbours gives up. Origin: a guess; three in
 /// four nodes of a large network have a free slot.
 const MAX_REFUSED: u32 = 4;
-/// How long the search lasts after the neighbours have changed. Origin: a passive view of 30, at
-/// two requests a second.
+/// How long the search for neighbours lasts after the set of neighbours has changed. Origin: trying
+/// a passive view of 30 peers at two requests a second takes this long.
 const SEARCH_TIME: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 pub(super) struct Refill {
     n_refused: u32,
     since: Duration,
-    /// Until when a join brings further neighbours.
+    /// The time until which a forwarded join may still bring further neighbours.
     joining_until: Duration,
 }
 
@@ -38,7 +38,8 @@ impl Refill {
         self.joining_until = now + SURGE.join;
     }
 
-    /// Returns whether a request is worth its connection in a large network.
+    /// Returns whether a node of a large network has so few neighbours that another request
+    /// justifies the cost of a connection.
     pub(super) fn is_worthwhile(&self, n_neighbours: usize, now: Duration) -> bool {
         let n_wanted = match self.n_refused {
             _ if now < self.joining_until => 1,

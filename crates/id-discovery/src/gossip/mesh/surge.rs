@@ -6,16 +6,18 @@ use id_proto::iroh_base::PublicKey;
 
 use super::{InboundFrame, Mesh, Output, Timer, batch::Item, wire};
 
-/// How long after a suspicion or a recall an announcement may be the response, and must not wait.
-/// Origin: the default failure timeout.
-const RESPONSE_TIME: Duration = Duration::from_secs(5);
+/// How long after a suspicion, retraction or leave the announcements of known peers bypass the
+/// batches, because one of them may be the response to it. Origin: this is the default failure
+/// timeout.
+const REFUTATION_WINDOW: Duration = Duration::from_secs(5);
 
 impl Mesh {
     pub(crate) fn is_in_handover(&self) -> bool {
         self.policy.is_in_handover
     }
 
-    /// Handles a frame. `is_newcomer` is whether it is a statement whose author is not listed.
+    /// Handles a received frame. `is_newcomer` is whether the frame is a membership broadcast whose
+    /// author is not in the peer table.
     pub(super) fn on_inbound(&mut self, peer: PublicKey, frame: InboundFrame, is_newcomer: bool) {
         let InboundFrame::Statement { is_announcement, .. } = frame else {
             return self.on_frame(peer, frame);
@@ -28,10 +30,11 @@ impl Mesh {
         }
     }
 
-    /// Records a statement that this node sends or receives.
+    /// Records a membership broadcast that this node sends or receives. Any broadcast other than an
+    /// announcement may provoke a refutation, which must not wait in a batch.
     pub(super) fn note_statement(&mut self, is_announcement: bool) {
         if !is_announcement {
-            self.urgent_until = self.now + RESPONSE_TIME;
+            self.urgent_until = self.now + REFUTATION_WINDOW;
         }
     }
 
@@ -51,7 +54,8 @@ impl Mesh {
         for output in std::mem::take(&mut self.outputs) {
             match output {
                 Output::Send(peer, frame) => self.send_batched(peer, Item::of_frame(frame)),
-                // A batched broadcast takes longer around a link under trial.
+                // A batched broadcast takes longer to reach a neighbour under trial by another
+                // path, so extend the trial.
                 Output::Schedule(_, timer @ Timer::TrialEnd) => {
                     self.outputs.push(Output::Schedule(self.policy.spread_time(), timer))
                 }
@@ -60,7 +64,7 @@ impl Mesh {
         }
     }
 
-    /// Sends a message that can wait in a surge.
+    /// Adds `item` to the neighbour's batch during a surge, and otherwise sends it at once.
     pub(super) fn send_batched(&mut self, peer: PublicKey, item: Item) {
         match self.policy.is_surging() && self.neighbours.contains(&peer) {
             true => self.batches.push(peer, item, self.now),

@@ -216,7 +216,7 @@ fn gossip(content: &[u8]) -> Vec<u8> {
         .concat()
 }
 
-/// Returns a node with five neighbours that holds back an announcement from the first.
+/// Returns a node with five neighbours that has batched one announcement received from peer 1.
 fn batching() -> Mesh {
     let mut mesh = large(5, true, Vec::new());
     let (frame, _) =
@@ -277,7 +277,7 @@ fn admissions_wait_for_a_batch_and_revocations_do_not() {
     assert_eq!([UpdateKind::Complete, UpdateKind::Partial].map(&mut n_sent), [0, 2]);
 }
 
-/// Returns a node with five neighbours that holds back these announcements from the first.
+/// Returns a node with five neighbours that has batched these announcements received from peer 1.
 fn holding(numbers: std::ops::Range<u8>) -> Mesh {
     let mut mesh = large(5, true, Vec::new());
     for n in numbers {
@@ -328,7 +328,7 @@ fn response_omits_all_of_the_neighbours_batch() {
     assert_eq!(Vec::from_iter(sent.iter().filter_map(|it| wire::message_id(it))), ids(12..20));
 }
 
-/// Its notices would open a new connection.
+/// Sending the batched notices after the link has ended would open a new connection.
 #[test]
 fn batch_ends_with_its_link() {
     let mut mesh = batching();
@@ -347,7 +347,7 @@ fn join_in_a_surge_starts_no_walk() {
     assert_eq!([n_walks(false), n_walks(true)], [1, 0]);
 }
 
-/// The notice makes its receiver dial three peers.
+/// `Notice::Forwarded` makes its receiver dial three peers, so other nodes must ignore it.
 #[test]
 fn only_a_node_without_neighbours_heeds_a_forwarded_join() {
     let n_outputs = |n, from| hub(n).frame(peer(from), &Notice::Forwarded.to_frame()).len();

@@ -15,13 +15,14 @@ use tokio::sync::{Semaphore, watch};
 
 use super::{IS_MUSL, IpVersion, records};
 
-/// Maximum number of running calls, each of which blocks a thread. Origin: all seeds and the
-/// targets of two SRV names.
+/// Maximum number of running calls, each of which blocks a thread. Origin: this covers all seeds
+/// and the targets of two SRV names.
 const MAX_THREADS: usize = 128;
-/// Maximum number of names. Origin: a guess; peers choose the names of their relays.
+/// Maximum number of cached names. Origin: a guess; a limit is needed because peers choose the host
+/// names of their relays.
 const MAX_NAMES: usize = 1024;
-/// How long addresses are kept. Origin: iroh gives up on a lookup before the system tries its second
-/// server, and retries within this time.
+/// How long addresses are cached. Origin: iroh gives up on a lookup before the system tries its
+/// second name server. It retries within this time, and then finds the late result.
 const LIFETIME: Duration = Duration::from_secs(30);
 
 /// A name, and the only IP version to look up, if any.
@@ -80,7 +81,8 @@ impl AddressCache {
         }
         let permit = self.threads.clone().try_acquire_owned().map_err(|_| "too many lookups")?;
         let ((result, call), (name, only)) = (watch::channel(None), question.clone());
-        // A call cannot be cancelled, and a runtime waits for its own threads when it is dropped.
+        // Use a detached thread instead of `spawn_blocking`: the call cannot be cancelled, and a
+        // runtime waits for its blocking threads when it is dropped.
         let thread = std::thread::Builder::new().name("getaddrinfo".to_owned()).spawn(move || {
             result.send_replace(Some((resolve(&name, only), Instant::now())));
             drop(permit);

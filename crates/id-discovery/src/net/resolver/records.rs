@@ -1,5 +1,6 @@
-//! TXT and SRV records, for which the system has no portable call, and the addresses of static
-//! programs. The system's name servers are queried in their order, as resolv.conf(5) describes.
+//! DNS queries for TXT and SRV records, for which the system has no portable call, and for
+//! addresses in statically linked programs. The system's name servers are queried in order, as
+//! resolv.conf(5) describes.
 
 use std::{
     fs,
@@ -18,8 +19,8 @@ use crate::net::interfaces::interface_index;
 const PORT: u16 = 53;
 /// Time after which the next server is queried. Origin: the default of resolv.conf.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time that the other IP version has once one has addresses. Origin: a guess; some servers never
-/// respond to AAAA.
+/// How long to wait for the second of the A and AAAA responses, once the first has yielded
+/// addresses. Origin: a guess; some servers never respond to AAAA queries.
 const OTHER_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the addresses of `name` in the hosts file, or else in DNS. IPv4 comes first.
@@ -42,7 +43,8 @@ fn in_hosts(text: &str, name: &str) -> Vec<IpAddr> {
     text.lines().filter_map(address).collect()
 }
 
-/// Queries A and AAAA, or `only` one. The failure of one does not void the addresses of the other.
+/// Queries both A and AAAA records, or those of the `only` IP version. If one query fails, the
+/// addresses from the other are still returned.
 async fn query_addresses(
     server: DnsResolver,
     name: String,
@@ -68,7 +70,8 @@ async fn query_addresses(
     }
 }
 
-/// Returns the text of a file, which is empty if it is missing. Comments may have any encoding.
+/// Returns the text of a file, or an empty string if it is missing. Invalid UTF-8 is replaced,
+/// because comments in the file may have any encoding.
 fn read(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
@@ -83,7 +86,8 @@ pub(crate) async fn srv(name: &str) -> Result<Vec<SrvRecordData>, String> {
     lookup(name, |server, name| async move { server.lookup_srv(name).await }).await
 }
 
-/// Returns the first records in the search list. There are none only if no query has failed.
+/// Returns the records of the first name in the search list that has any. The result is empty only
+/// if no query has failed.
 async fn lookup<T, F>(
     name: &str,
     query: impl Fn(DnsResolver, String) -> F,

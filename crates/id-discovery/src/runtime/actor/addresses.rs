@@ -68,7 +68,7 @@ impl Actor {
         self.step(Event::PolicyChanged(policy));
     }
 
-    /// Records the endpoint's relays, which peers may then announce, too.
+    /// Records the endpoint's relays, and allows dialling peers that announce them.
     pub(super) fn set_relays(&mut self, relays: Vec<RelayUrl>) {
         self.relays = relays;
         self.step(Input::Relays(self.relays.clone()));

@@ -1,7 +1,8 @@
-//! An administrator's imports.
+//! Handles the announcements that an administrator imports into the table.
 //!
-//! Any host can sign an announcement with a private network's tag, and an entry in the table earns
-//! its peer the topic id. So an imported peer proves the secret before the core sees it.
+//! Any host can sign an announcement with a private network's tag, and a peer in the table is sent
+//! the topic id. An imported peer must therefore prove the secret before its announcement is passed
+//! to the core.
 
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ use crate::{
 
 /// Timeout for the proofs of one request. Origin: half of the caller's default timeout.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of requests that wait for proofs; each names some twenty peers. Origin: what two
-/// clients send at once.
+/// Maximum number of import requests that wait for proofs. Each request names about twenty peers.
+/// Origin: two clients send this many requests at once.
 const MAX_WAITING: usize = 8;
 
 impl Actor {
@@ -76,8 +77,9 @@ impl Actor {
         tag.filter(|tag| self.view.borrow().accepts(*tag)).unwrap_or(self.members().tag())
     }
 
-    /// Returns the announcement if its author needs a proof. The core refuses forged, foreign and
-    /// denied ones with their own reasons.
+    /// Returns the announcement and its network if the author still has to prove the secret.
+    /// Returns `None` for forged announcements, those of other networks and those of denied peers,
+    /// which the core refuses with a more specific reason.
     fn unproven(&self, signed: &[u8]) -> Option<(&Context, SignedAnnouncement)> {
         let context = &self.topic(self.topic_of(signed))?.context;
         if !context.network.is_private() {

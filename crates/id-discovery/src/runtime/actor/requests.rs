@@ -32,10 +32,11 @@ use crate::{
     rpc::MAX_SYNC_ENTRIES,
 };
 
-/// Timeout for the dial and for each page of a request for tags. Origin: the source's wait and a
-/// few round trips; other sources come next.
+/// Timeout for the dial and for each page of a request for tags. Origin: it covers the time that
+/// the source may wait for missing tags, and a few round trips. After a timeout, other sources are
+/// tried.
 const TAGS_STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for the whole request. Origin: a full batch at 120 kbit/s.
+/// Timeout for a whole request for tags. Origin: a full batch takes this long at 120 kbit/s.
 const TAGS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of a request's task.
@@ -60,8 +61,9 @@ pub(crate) enum Outcome {
     Reported,
 }
 
-/// Checks that a peer is alive, and fetches its latest announcement under the first of `secrets` that
-/// it has. A probe that `can_wait` tries the direct path first, which spares the hubs.
+/// Checks that a peer is alive, and fetches its latest announcement under the first of `secrets`
+/// that the peer accepts. If `can_wait` is set, the direct path is tried first, to keep load off
+/// the hubs.
 pub(super) async fn probe(
     secrets: Vec<(Client, Context)>,
     addr: EndpointAddr,
@@ -95,7 +97,8 @@ async fn probe_with(
     let route = pong.as_ref().ok().map(|pong| pong.route);
     let from = if route.is_some() { active_addr(&context.endpoint, peer).await } else { None };
     let answer = match pong.and_then(|pong| own_announcement(pong.whoami)) {
-        // Any host can sign an announcement with the network's tag.
+        // Any host can sign an announcement with the network's tag, so the peer must also pass
+        // admission.
         Ok(own) => Box::pin(context.admit(peer)).await.map(|()| own),
         failed => failed,
     };
@@ -115,7 +118,8 @@ fn own_announcement(whoami: Whoami) -> Result<UnverifiedAnnouncement, FailKind> 
     UnverifiedAnnouncement::decode(own.bytes()).map_err(|_| FailKind::Protocol)
 }
 
-/// Runs a sync unless its source is an outsider, as a peer from the network of an older secret may be.
+/// Runs `sync` only if `peer` passes admission. A peer that is known from the network of an older
+/// secret may no longer be a member.
 pub(super) async fn if_admitted(
     context: Context,
     peer: PublicKey,
@@ -123,9 +127,12 @@ pub(super) async fn if_admitted(
 ) -> Outcome {
     match Box::pin(context.admit(peer)).await {
         Ok(()) => sync.await,
-        Err(kind) => {
-            Outcome::Synced { tag: context.network.tag(), peer, route: None, end: end_of(kind) }
-        }
+        Err(kind) => Outcome::Synced {
+            tag: context.network.tag(),
+            peer,
+            route: None,
+            end: classify_failure(kind),
+        },
     }
 }
 
@@ -146,7 +153,7 @@ pub(super) async fn sync(
         info!(peer = %peer.fmt_short(), %error, "a sync failed");
     }
     let route = synced.as_ref().ok().copied();
-    let end = synced.map_or_else(|error| end_of(error.kind), |_| SyncEnd::Complete);
+    let end = synced.map_or_else(|error| classify_failure(error.kind), |_| SyncEnd::Complete);
     Outcome::Synced { tag, peer, route, end }
 }
 
@@ -176,13 +183,13 @@ pub(super) async fn fetch_tags(
     if let Err(error) = &fetched {
         debug!(peer = %source.fmt_short(), %error, "a request for tags failed");
     }
-    let end = fetched.map_or_else(|error| end_of(error.kind), |()| SyncEnd::Complete);
+    let end = fetched.map_or_else(|error| classify_failure(error.kind), |()| SyncEnd::Complete);
     let _ = inputs.send(Input::TagRequestEnded(id, end)).await;
     Outcome::Reported
 }
 
-/// Maps a failure to whether the peer is worth another request.
-fn end_of(failure: FailKind) -> SyncEnd {
+/// Classifies a failure by whether another request to the same peer could succeed.
+fn classify_failure(failure: FailKind) -> SyncEnd {
     match failure {
         FailKind::Refused
         | FailKind::Unsupported
@@ -202,7 +209,7 @@ async fn fetch(
     page_sender: mpsc::Sender<SyncPage>,
 ) -> Result<Route, AskError> {
     let session: Session = client.connect(peer.into()).await?;
-    // The queries list each entry at most once, so they share the limit.
+    // The queries of one sync return each entry at most once, so one limit covers all of them.
     let mut n_left = MAX_SYNC_ENTRIES;
     while let Some(request) = reconciler.next_request() {
         let mut pages = match &request {

@@ -14,28 +14,33 @@ use crate::{
     rpc::operator,
 };
 
-/// Table size below which every change of peers is published at once, except in a surge. Otherwise it is
-/// published at most every [`VIEW_GAP`], scaled by [`VIEW_SIZE`].
+/// The table size up to which every change of peers is published at once, except while many nodes
+/// join a large network. Otherwise views are published at most every [`VIEW_GAP`], scaled by
+/// [`ENTRIES_PER_VIEW_GAP`].
 const SMALL_TABLE: usize = 1024;
 
-/// Origin: copying 65,536 shared entries takes 2 ms; this makes it at most 2 % of a core.
+/// Minimum interval between published views. Origin: copying 65,536 shared entries takes 2 ms, so
+/// this interval limits the cost to 2 % of a core.
 const VIEW_GAP: Duration = Duration::from_millis(100);
 
-/// Number of entries for which the gap grows by one [`VIEW_GAP`], since the cost of a view is
-/// linear. Origin: views of a few thousand entries took a tenth of the CPU time of flooded nodes.
-const VIEW_SIZE: usize = 4096;
+/// The interval between views grows by one [`VIEW_GAP`] for this many entries, since the cost of a
+/// view is linear in its size. Origin: on flooded nodes, views of a few thousand entries took a
+/// tenth of the CPU time.
+const ENTRIES_PER_VIEW_GAP: usize = 4096;
 
 /// Number of pending events that forces a view. Origin: the capacity of a subscriber's queue.
 const MAX_PENDING_EVENTS: usize = 1024;
 
-/// Interval between checks for changes to save. Origin: the state that a crash may lose.
+/// Interval between checks for changes to save. Origin: a crash may lose the changes of this much
+/// time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Actor {
     pub(super) fn view_gap(&self) -> Duration {
-        let sizes = 1 + self.members().table_size() / VIEW_SIZE;
+        let sizes = 1 + self.members().table_size() / ENTRIES_PER_VIEW_GAP;
         let gap = VIEW_GAP * u32::try_from(sizes).unwrap_or(u32::MAX);
-        // In a surge, announcements have waited longer than this at each hop.
+        // In a surge, batching has already delayed each announcement by more than this at every
+        // hop.
         gap.max(self.core.policy().batch_time / 4)
     }
 
@@ -65,7 +70,9 @@ impl Actor {
 
     pub(super) fn run_due(&mut self) {
         let now = self.context.clock.now().mono;
-        // Each view costs its readers a pass over the table. Notices depend on its neighbours.
+        // Each view costs its readers a pass over the table, so views are throttled in a surge. A
+        // change of neighbours is still published at once, because notices are sent to the view's
+        // neighbours.
         let can_wait = self.core.policy().is_surging()
             && self.members().is_large()
             && self.members().neighbours().iter().eq(&self.view.borrow().neighbours);
@@ -81,8 +88,9 @@ impl Actor {
         }
     }
 
-    /// Writes what is due to the data directory. A slow disk must not delay acknowledgements, so
-    /// this runs on another thread. It waits only for the sequence numbers.
+    /// Writes the state that is due to the data directory. The writes run on another thread, so
+    /// that a slow disk does not delay acknowledgements. Only the reservation of sequence numbers
+    /// is awaited.
     pub(super) async fn write_due(&mut self) {
         if let Some(seq) = self.unreserved.take()
             && let Some(dir) = self.data_dir.clone()

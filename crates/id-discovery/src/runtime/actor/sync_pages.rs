@@ -1,18 +1,20 @@
-//! Passes the pages of a sync to the core, and pauses the sync while the core samples its table.
+//! Passes the pages of a sync to the core, and pauses the sync while the core dials a sample of the
+//! received peers.
 
 use std::time::Duration;
 
 use id_proto::{IdRange, NetworkTag, iroh_base::PublicKey};
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{Actor, share_thread};
+use super::{Actor, yield_periodically};
 use crate::core::{membership::Event, overlay::Input};
 
-/// A throttled sync rests for this multiple of the time that its last page took. Origin: ten flooded
-/// nodes then leave most of two cores to queries.
-const REST_FACTOR: u32 = 15;
-/// The longest rest. Origin: a tenth of the time for which a responder waits.
-const MAX_REST: Duration = Duration::from_secs(2);
+/// After each page, a throttled sync waits for this multiple of the time that the page took to
+/// process. Origin: ten flooded nodes then leave most of two cores free for queries.
+const PAGE_DELAY_FACTOR: u32 = 15;
+/// Maximum delay between the pages of a throttled sync. Origin: this is a tenth of the peer's
+/// timeout for sending a page.
+const MAX_PAGE_DELAY: Duration = Duration::from_secs(2);
 
 /// A page of a peer's table, received during a sync.
 #[derive(Debug)]
@@ -35,11 +37,11 @@ impl Actor {
             self.step_in(sync.tag, Input::Matching { by: sync.by, ranges: sync.matching });
         }
         for (n, item) in (1..).zip(&sync.entries) {
-            share_thread(n).await;
+            yield_periodically(n).await;
             self.step_in(sync.tag, Event::Told { item, by: sync.by });
         }
         let rest = match self.members().throttles_sync(&sync.by) {
-            true => MAX_REST.min(started.elapsed() * REST_FACTOR),
+            true => MAX_PAGE_DELAY.min(started.elapsed() * PAGE_DELAY_FACTOR),
             false => Duration::ZERO,
         };
         match self.members().pauses_sync(&sync.by) {
@@ -51,7 +53,7 @@ impl Actor {
         }
     }
 
-    /// Lets a paused sync continue, once its sample is complete.
+    /// Resumes a paused sync once the dials of its sample have ended.
     pub(super) fn resume_sync(&mut self) {
         let members = self.core.membership();
         if let Some((by, wants_more)) = self.paused_sync.take_if(|(by, _)| !members.pauses_sync(by))

@@ -16,11 +16,13 @@ use crate::{
     rpc::{Responder, networks::Joined},
 };
 
-/// Delay between sending a leave and closing the connections. Origin: a few continental round
-/// trips; iroh-gossip does not report when a message has been sent.
+/// Delay between sending a leave and closing the connections. Origin: it allows for a few round
+/// trips within a continent. A fixed delay is needed because iroh-gossip does not report when a
+/// message has been sent.
 const LEAVE_LINGER: Duration = Duration::from_millis(250);
 
-/// The target of the log lines about the node as a whole, which a filter for the actor omits.
+/// The log target for messages about the node as a whole. It differs from this module's path, so
+/// that a log filter for the actor does not match these messages.
 pub(super) const LOG_TARGET: &str = "id_discovery::runtime::instance";
 
 /// The secrets that a node serves, the one in use first.
@@ -33,7 +35,7 @@ pub(crate) struct ServedSecret {
     pub(crate) joined: Joined,
 }
 
-/// The actor's part of one secret.
+/// The resources that the actor holds for one secret.
 pub(crate) struct JoinedTopic {
     pub(super) context: Context,
     pub(super) client: Client,
@@ -44,7 +46,7 @@ pub(crate) struct JoinedTopic {
     events: Option<Events>,
 }
 
-/// The senders by which other tasks follow the topics.
+/// The watch channels that publish the current topics to other tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Published {
     pub(crate) served: watch::Sender<ServedSecrets>,
@@ -103,18 +105,20 @@ impl Actor {
 
     /// Enters and leaves topics, and applies their access lists, which closes denied connections.
     pub(crate) fn set_topics(&mut self, plans: &[TopicPlan]) {
-        // A responder must find its topic in the view.
+        // Publish a view first, because the responder of a new topic looks for that topic in the
+        // view.
         self.publish_view(self.context.clock.now().mono);
         let mut old = std::mem::take(&mut self.topics);
         for plan in plans {
             let known = old.iter().position(|it| it.tag() == plan.network.tag());
             let topic = known.map_or_else(|| self.enter(plan), |at| old.remove(at));
-            // Every reload sets the lists, and should write nothing if they are the same.
+            // Every reload sets the access lists. Trigger a save only if they have changed.
             if topic.context.access.list() != plan.access {
                 topic.context.access.set(plan.access.clone());
                 self.save_at = Duration::ZERO;
             }
-            // A confined topic serves only members, which may need longer to follow.
+            // A confined topic admits only members, so it is not retired: those members may need
+            // more time to switch to the new secret.
             topic.context.evidence.set_retired(plan.is_removed && !plan.is_confined);
             self.topics.push(topic);
         }

@@ -20,10 +20,12 @@ use crate::{
     net::plain_quic::responds_at,
 };
 
-/// Timeout of a proof, and of a request to the relay. Origin: both retransmit after a second.
+/// Timeout of the UDP handshake that proves a hub's key, and of an HTTP request to its relay.
+/// Origin: both retransmit after a second, and this leaves time for that.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_millis(2500);
-/// The head start of global addresses, which are valid in tickets everywhere. Origin: a proof and a
-/// request take four round trips.
+/// The delay before other addresses are tried. Global addresses are preferred, because a ticket
+/// that contains them works everywhere. Origin: the proof of the key and the HTTP request take four
+/// round trips.
 const HEAD_START: Duration = Duration::from_millis(400);
 /// The headers of an upgrade to iroh's relay protocol. The key has no function in a check.
 const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
@@ -36,14 +38,16 @@ pub(super) async fn check(
     hub: Known,
     met_at: Option<SocketAddr>,
 ) -> (PublicKey, HubState) {
-    // Later checks need a new proof: it also tells a closed port from a machine that is gone.
+    // Only the first check relies on the earlier handshake. Later checks need a new proof, which
+    // also distinguishes a closed TCP port from a machine that is gone.
     let is_first = hub.state == HubState::Unchecked && hub.proven.is_none();
     (hub.candidate.id, search(&endpoint, &hub, met_at.filter(|_| is_first)).await)
 }
 
-/// Tries the hub's addresses. An announcement can name any host, so the hub first proves its key there
-/// by UDP, unless it has just done so at `met_at`. An operator's global address is tried even without
-/// a proof, since this network may block UDP.
+/// Tries the hub's addresses, and returns its state. An announcement can name any host, so the hub
+/// must prove its key at an address by UDP before it gets an HTTP request there, unless it has just
+/// done so at `met_at`. The global address of a hub that is an operator is tried even without a
+/// proof, since the local network may block UDP.
 async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) -> HubState {
     let id = hub.candidate.id;
     let is_own = id == endpoint.id();
@@ -57,7 +61,8 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
         if !is_proven {
             let n_behind =
                 u32::from(proven.is_some()) + u32::from(has_preferred && !is_global(&addr));
-            // The proof would only explain a failed request, and adds to the load of a slow hub.
+            // At the proven address, a new proof serves only to explain a failed HTTP request.
+            // Defer it if many members may be checking the hub, so as not to add to its load.
             let is_deferred = Some(addr) == proven && hub.is_crowded();
             sleep(if is_deferred { CHECK_TIMEOUT } else { HEAD_START * n_behind }).await;
             if met_at != Some(addr) {
@@ -71,19 +76,22 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
                 }
             }
         }
-        // A proven address has its own attempt, which reports all other results.
+        // The proven address gets its HTTP request in a separate attempt, which reports every
+        // result except a closed port. This attempt only shows that the machine is up.
         let has_own_attempt = !is_proven && Some(addr) == proven;
         let result = if has_own_attempt { Err(Fault::PortClosed) } else { request(id, addr).await };
         match result {
             Ok(()) => Some(HubState::Up(addr)),
-            // Without a response by UDP either, the whole machine may be gone.
+            // Report no closed port yet: unless the hub responds by UDP, the whole machine may be
+            // gone.
             Err(Fault::PortClosed) if is_proven => None,
             Err(fault) => Some(HubState::Faulty(addr, fault)),
         }
     };
     let announced =
         hub.candidate.addrs.iter().chain(&hub.named).filter(|_| !is_own).map(|addr| (*addr, false));
-    // A proof at the proven address only explains a failed request.
+    // A new proof at the proven address serves only to explain a failed HTTP request, so skip it
+    // for a hub that has long been silent.
     let announced = announced.filter(|(addr, _)| Some(*addr) != proven || !hub.is_off());
     let all = proven.map(|addr| (addr, true)).into_iter().chain(announced);
     let mut attempts: FuturesUnordered<_> = all.map(|(addr, it)| attempt(addr, it)).collect();
@@ -101,7 +109,8 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
 
 /// Checks that the server at `addr` is the hub `id`, and that it accepts a WebSocket.
 async fn request(id: PublicKey, addr: SocketAddr) -> Result<(), Fault> {
-    // Hubs of 0.1.3 upgrade only at the root, where the response does not depend on their id.
+    // Two requests are needed, because hubs of 0.1.3 accept the upgrade only at `/relay`, where the
+    // response does not depend on the hub's id.
     let path = Hub::path(&id);
     match tokio::join!(status(addr, &path, ""), status(addr, "/relay", UPGRADE)) {
         (Some(200), Some(101)) => Ok(()),

@@ -39,7 +39,7 @@ use crate::{
     },
     runtime::{
         EventSender, Host, NodeConfig, NodeError,
-        actor::{Actor, FIRST_SAVE, Published, ServedSecrets, Sources, by_id, warn_if_taken},
+        actor::{Actor, FIRST_SAVE_DELAY, Published, ServedSecrets, Sources, by_id, warn_if_taken},
     },
 };
 
@@ -204,7 +204,7 @@ impl Instance {
             checkpoints: Checkpoints::default(),
             saves: JoinSet::new(),
             unreserved: None,
-            save_at: clock.now().mono + FIRST_SAVE,
+            save_at: clock.now().mono + FIRST_SAVE_DELAY,
             tasks: JoinSet::new(),
             imports: JoinSet::new(),
             page_sender,
@@ -229,7 +229,8 @@ impl Instance {
         }]);
         remembered.iter().for_each(|peer| actor.note_listed(peer));
         let mut first: Vec<_> = first.into_iter().map(Output::Effect).collect();
-        // In this order, the access list stays as it is.
+        // Apply the restrictions before the configured access list, so that the effective list
+        // never admits a restricted peer in between.
         for input in [
             Input::Restrict(options.restrictions.into()),
             Event::AccessChanged(configured_access).into(),
@@ -267,8 +268,8 @@ impl Instance {
     }
 }
 
-/// Stops the node when a critical task fails. A node with a part missing
-/// would serve a table that is no longer maintained.
+/// Stops the node when a critical task fails. Otherwise the node would keep serving a table that is
+/// no longer maintained.
 async fn stop_at_failure(
     supervisor: Supervisor,
     actor: AbortHandle,
@@ -291,7 +292,8 @@ async fn count_blobs(blobs: Blobs, commands: mpsc::Sender<crate::runtime::Comman
     }
 }
 
-/// Maximum number of saved peers to join through. Origin: HyParView's passive view.
+/// Maximum number of saved peers to join through. Origin: this is the size of HyParView's passive
+/// view.
 const MAX_REMEMBERED: usize = 30;
 
 /// Returns the saved peers of the last run, the most reliable first.

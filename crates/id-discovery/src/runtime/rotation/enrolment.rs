@@ -52,10 +52,12 @@ use crate::{
     store::data_dir::{DataDir, DataDirError, KeptKeyring},
 };
 
-/// Timeout of each step of a join request. Origin: a few satellite round trips.
+/// Timeout of each step of a join request. Origin: it allows for a few round trips over a satellite
+/// link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of peers that are saved for the first start. Origin: enough for the node to tell that the
-/// network is large. Each takes two verifications.
+/// Number of peers that are saved for the first start. Origin: this is just enough for the node to
+/// recognise a large network. More would be costly, since each peer takes two signature
+/// verifications.
 const MAX_SAVED: usize = LARGE + 4;
 
 /// An error founding or joining a roster. The node's network is unchanged.
@@ -90,13 +92,15 @@ pub enum EnrolError {
     /// No member has accepted the invitation in time.
     #[error("no member accepted the invitation: {0}")]
     Unreachable(String),
-    /// A member has no time for another join now. The search waits for it, so callers never see this.
+    /// A member is too busy to accept another join now. The search retries that member, so callers
+    /// never see this error.
     #[doc(hidden)]
     #[error("busy with other joins")]
     Busy,
 }
 
-// `NodeError`, which contains this, was released with both traits. The I/O error inside is immutable.
+// `NodeError` contains this type, and released versions of it implement both traits. The
+// implementations are correct because the I/O error inside is immutable.
 impl UnwindSafe for EnrolError {}
 impl RefUnwindSafe for EnrolError {}
 
@@ -107,7 +111,8 @@ pub type Sponsor = (PublicKey, SocketAddr);
 #[derive(Debug)]
 pub(super) struct Enrolled {
     pub(super) network: Network,
-    /// The secrets and some members, if there is no data directory to load them from.
+    /// The secrets and the roster, if there is no data directory to load them from. In that case
+    /// `peers` and `hosts` are filled too.
     pub(super) unsaved: Option<Snapshot>,
     pub(super) peers: Vec<SignedAnnouncement>,
     pub(super) hosts: Vec<Seed>,
@@ -122,8 +127,8 @@ impl Enrolled {
     }
 }
 
-/// Performs the part of a transition that concerns existing files. Returns whether the requested
-/// state holds.
+/// Saves or restores the existing files as `request` requires. Returns `true` if the directory is
+/// then in the requested state, and `false` if the caller has yet to enter that state.
 ///
 /// # Errors
 ///
@@ -180,7 +185,8 @@ pub fn found(dir: &Arc<DataDir>, topic: &str, name: Option<String>) -> Result<()
     save(dir, &snapshot(&secrets))
 }
 
-/// Asks a member whether the node was revoked from `roster`. Only the signed record counts.
+/// Queries a member to find out whether the node was revoked from `roster`. Only a signed
+/// revocation record is accepted as evidence.
 ///
 /// # Errors
 ///
@@ -206,7 +212,8 @@ pub async fn is_revoked(
                 Err(error) if error.kind == FailKind::NotMember => false,
                 Err(error) => return Err(failure(error)),
             };
-        // Any node can deliver a revocation, but only a member can say that there is none.
+        // A revocation is signed, so it is accepted from any node. A response without one is
+        // trusted only if it comes from a known member.
         let is_member =
             roster.member(&id, now).is_some() || search.peers.iter().any(|it| it.id == id);
         (is_revoked || is_member)
@@ -260,7 +267,8 @@ pub(super) async fn redeem(
     // Each request has a new timestamp, since the clock may be set meanwhile.
     let now = || Clock::start().now().unix;
     let sign = &|| {
-        // The roster gives this form to the loser of a conflict too.
+        // If the name is taken, append the start of the node's id. The roster renames the loser of
+        // a name conflict in the same way.
         let name = match is_name_taken.load(Ordering::Relaxed) {
             true => name.as_deref().map(|it| with_id(it, &endpoint.id())),
             false => name.clone(),
@@ -271,7 +279,8 @@ pub(super) async fn redeem(
     };
     sign()?;
     let ask = |member: EndpointAddr| async move {
-        // A stranger on the local network must not be able to prolong the search.
+        // Honour `Busy` only from a peer that the search was given, so that a stranger on the local
+        // network cannot prolong the search.
         let is_named = search.peers.iter().any(|it| it.id == member.id);
         let session = match client.connect_to_join(member.clone(), invitation.roster).await {
             Err(error) if error.kind == FailKind::Busy && is_named => return Err(EnrolError::Busy),
@@ -310,12 +319,13 @@ pub(super) async fn redeem(
         };
         off_thread(dir, write).await?;
     }
-    // The invitation's members may be gone by the next start.
+    // Fetch some peers to save, because the members named in the invitation may be gone by the next
+    // start.
     let (sponsor_id, client) = (sponsor.id, client.clone().with_network(network.clone()));
     let listed = client.list_peers_over(&session, MAX_SAVED as u32).try_collect::<Vec<_>>();
     let listed = match listed.await {
         Ok(listed) => listed,
-        // A slow disk may have outlasted the connection.
+        // The connection may have timed out during a slow write to the disk, so dial again.
         Err(_) => {
             client.list_peers(sponsor).take(MAX_SAVED).try_collect().await.unwrap_or_default()
         }
@@ -325,7 +335,8 @@ pub(super) async fn redeem(
     let is_hub = peers.iter().any(|it| it.node_id == sponsor_id && it.tag(hub::TAG).is_some());
     let hub = met_at.filter(|_| is_hub).map(|addr| Hub { id: sponsor_id, addr });
     let first = sponsor.and_then(|it| stand_in(&peers, it));
-    // The node joins through these in order, and the sponsor is known to be within its reach.
+    // The node joins through the peers in this order: the sponsor's substitute, if any, and then
+    // the sponsor, which is known to be reachable.
     peers.sort_by_key(|it| (Some(it.node_id) != first, it.node_id != sponsor_id));
     let Some(dir) = dir else {
         warn_if_used_up(&secrets, &endpoint.id(), now().as_secs());
@@ -343,8 +354,9 @@ pub(super) async fn redeem(
     Ok(Enrolled::saved(network, sponsor, hub))
 }
 
-/// Returns a random member in the sponsor's subnet, if the network is large. Joining through it spares
-/// the sponsor, which may have many nodes to admit, a gossip link and the transfer of its table.
+/// Returns a random member in the sponsor's subnet, if the network is large. The node joins through
+/// that member instead, which saves the sponsor a gossip link and the transfer of its table. The
+/// sponsor may have many other nodes to admit.
 fn stand_in(peers: &[SignedAnnouncement], (sponsor, addr): Sponsor) -> Option<PublicKey> {
     let is_near = |it: &EndpointAddr| it.ip_addrs().any(|it| subnet(it) == subnet(&addr));
     let others = peers.iter().map(|it| it.endpoint_addr()).filter(|it| it.id != sponsor);
@@ -386,7 +398,7 @@ pub fn import(
 
 fn failure(error: AskError) -> EnrolError {
     match error.kind {
-        // Released nodes give this reason no code of its own.
+        // Released versions have no error code for a wrong clock, so match the message.
         FailKind::NotMember if error.message.contains(&JoinRefusal::Clock.to_string()) => {
             EnrolError::Clock
         }
@@ -410,7 +422,8 @@ fn accept(
     roster.member(&endpoint.id(), now.as_secs())?;
     let network = Network::of_keyring(response.keyrings.first()?).ok()?.invitation();
     let configured = only(network.network().ok()?);
-    // Settings that name an earlier secret of this network stay valid.
+    // Keep the history of this network's secrets, so that settings that name an earlier secret stay
+    // valid.
     let (earlier, _) = dir.map(|dir| storage::load(dir, now)).unwrap_or_default();
     let history = earlier.used.filter(|it| it.topic() == network.topic).map(|_| earlier.history);
     let history = history.unwrap_or_default();
@@ -425,7 +438,8 @@ fn only(used: Network) -> ActiveNetworks {
 }
 
 fn snapshot(secrets: &Secrets) -> Snapshot {
-    // With that trust, the node accepts the roster again if its file is damaged.
+    // Save the founder as a trusted operator, so that the node accepts the roster again from its
+    // peers if the roster file is damaged.
     let founder = secrets.roster().map(|it| it.origin().signer).into_iter().collect();
     Snapshot::of(secrets, &founder)
 }

@@ -69,7 +69,8 @@ impl Reader {
         }
     }
 
-    /// Returns where to dial `peer` for a connection that should outlast its direct path.
+    /// Adds relays to the address of `peer`, so that a connection to it survives the loss of its
+    /// direct path.
     #[doc(hidden)]
     pub fn with_relays(&self, peer: EndpointAddr) -> EndpointAddr {
         match &self.0 {

@@ -38,7 +38,8 @@ use crate::{
 
 /// Capacity of the task's request queues. Origin: a guess; an operator makes one request at a time.
 const MAX_REQUESTS: usize = 16;
-/// Capacity of the queue of keyring hints. Origin: an update from each neighbour of a hub; 2 MB.
+/// Capacity of the queue of keyring hints. Origin: it holds one update from each neighbour of a
+/// hub, which takes 2 MB.
 const MAX_HINTS: usize = 512;
 
 /// The configured secrets of a network, and the keys that may change them.
@@ -74,7 +75,8 @@ impl SecretSettings {
     }
 
     fn resume(&self, me: PublicKey, earlier: PersistedSecrets) -> Secrets {
-        // The signer was validated when the keyring was adopted.
+        // No trusted operators are needed here, because the keyring's signer was validated when the
+        // keyring was adopted.
         Secrets::new(me, self.wanted(), BTreeSet::new(), earlier)
     }
 }
@@ -92,7 +94,7 @@ pub(crate) struct Launch {
     pub(crate) secrets: SecretSettings,
 }
 
-/// A launch that has its secrets, and the place to store them.
+/// A `Launch` whose secrets are known, with its claim on the data directory that stores them.
 #[derive(Debug)]
 pub(crate) struct Prepared {
     launch: Launch,
@@ -148,7 +150,8 @@ impl Prepared {
         self.start_with(advertiser.map_err(NodeError::advertising)?, supervisor)
     }
 
-    /// Starts the node. Only the first network of an endpoint uses the arguments.
+    /// Starts the node. `advertiser` and `supervisor` are used only if this is the endpoint's first
+    /// network.
     pub(crate) fn start_with(
         self,
         advertiser: Advertiser,
@@ -176,12 +179,13 @@ impl Prepared {
         let is_private = settings.network.is_private();
         let hub_dir = dir.clone();
         let own_key = config.data_dir.as_ref().and_then(|dir| dir.make_operator_key().ok());
-        let (mut secrets, storage, kept_trust) =
+        let (mut secrets, storage, saved_operators) =
             resume(&settings, endpoint.id(), dir.clone(), unsaved);
         if let Some(dir) = dir.filter(|_| secrets.roster().is_some()) {
             invited_hosts.extend(dir.load_hosts());
         }
-        secrets.trust(&settings.operators | &kept_trust, own_key.as_ref().map(SecretKey::public));
+        secrets
+            .trust(&settings.operators | &saved_operators, own_key.as_ref().map(SecretKey::public));
         let keys = SigningKeys { identity: endpoint.secret_key().clone(), operator: own_key };
 
         let (hints, hint_queue) = mpsc::channel(MAX_HINTS);
@@ -228,7 +232,7 @@ impl Prepared {
             data_dir,
             uses_mdns,
         };
-        let task = RotationTask::new(parts, storage, keys, settings, kept_trust);
+        let task = RotationTask::new(parts, storage, keys, settings, saved_operators);
         let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
         let task =
             host.supervisor.spawn("secrets", task.run(request_queue, change_queue, hint_queue));
@@ -239,7 +243,8 @@ impl Prepared {
                 secrets: handle.clone(),
                 dir: hub_dir,
             };
-            // `id-cli` gives its listener the hubs that it knows.
+            // Include the hubs that were set on the endpoint before the start, as `id-cli` does for
+            // its listening node.
             let given = host.addresses.hubs.hubs.iter().filter(|_| is_first).flat_map(Hubs::own);
             task.restore(given.chain(first_hub));
             host.supervisor.spawn_restarting("hubs", move || task.clone().run())
@@ -269,18 +274,18 @@ fn resume(
     let (earlier, mut kept): (_, KeptKeyring) =
         unsaved.map(Snapshot::into_loaded).or_else(saved).unwrap_or_default();
     let secrets = settings.resume(me, earlier);
-    // Operators of another network are not trusted in this one. Their file stays, in case the
-    // settings are a mistake.
+    // Operators that were saved for another network are not trusted in this one. The file that
+    // lists them is kept, in case the new settings are a mistake.
     let is_same = kept.network.is_none_or(|network| secrets.knows(network));
-    let kept_trust = if is_same { kept.trusted.clone() } else { BTreeSet::new() };
+    let saved_operators = if is_same { kept.trusted.clone() } else { BTreeSet::new() };
     let is_step = is_same || !settings.accepted.is_empty();
     if let Some(dir) = dir.as_ref().filter(|_| is_step && *secrets.history() != kept.history) {
-        let current = Snapshot::of(&secrets, &kept_trust).kept;
+        let current = Snapshot::of(&secrets, &saved_operators).kept;
         match dir.save_keyring(&current) {
             Ok(()) => kept = current,
             Err(error) => warn!(%error, "cannot save which secrets were replaced"),
         }
     }
     let storage = Storage::new(dir, secrets.roster(), kept);
-    (secrets, storage, kept_trust)
+    (secrets, storage, saved_operators)
 }

@@ -36,7 +36,7 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// `trusted` are the operators that inviters have named.
+    /// Copies the state of `secrets`. `trusted` are the operators that inviters have named.
     pub(super) fn of(secrets: &Secrets, trusted: &BTreeSet<PublicKey>) -> Self {
         let used = secrets.wanted().used;
         let kept = KeptKeyring {
@@ -53,7 +53,7 @@ impl Snapshot {
         &self.used
     }
 
-    /// Returns what [`load`] would, had this been saved.
+    /// Returns the state that [`load`] would return if this snapshot had been saved.
     pub(super) fn into_loaded(self) -> (PersistedSecrets, KeptKeyring) {
         let persisted = PersistedSecrets {
             keyring: self.kept.keyring.clone(),
@@ -67,7 +67,8 @@ impl Snapshot {
     }
 }
 
-/// The files of the data directory, and what they contain.
+/// The writer of the roster, keyring and admission files. It remembers their contents, so that it
+/// writes only changed files.
 #[derive(Debug)]
 pub(super) struct Storage {
     dir: Option<Arc<DataDir>>,
@@ -86,7 +87,8 @@ impl Storage {
         Self { dir, roster: roster.map(Roster::digest), admission: None, kept }
     }
 
-    /// Writes the state, and marks the directory if a revocation is missing from it afterwards.
+    /// Writes the state. If the saved keyring still lacks a revocation afterwards, leaves a marker
+    /// file in the directory.
     pub(super) fn save(&mut self, snapshot: &Snapshot) -> Result<(), DataDirError> {
         let result = self.write(snapshot);
         let excluded = |kept: &KeptKeyring| kept.keyring.as_ref().map(|it| it.excluded.clone());
@@ -98,7 +100,8 @@ impl Storage {
         result
     }
 
-    /// Writes the roster first: a node must not hold a secret without the revocations before it.
+    /// Writes the changed files. The roster comes first, because a node must never have saved a
+    /// secret without the revocations that preceded it.
     pub(super) fn write(&mut self, snapshot: &Snapshot) -> Result<(), DataDirError> {
         let Some(dir) = &self.dir else { return Ok(()) };
         if let Some(roster) = snapshot.roster.as_ref().filter(|it| Some(it.digest()) != self.roster)

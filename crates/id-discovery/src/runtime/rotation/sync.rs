@@ -23,13 +23,15 @@ use crate::{
     runtime::Command,
 };
 
-/// Timeout of each step of a request. Origin: a few satellite round trips.
+/// Timeout of each step of a request. Origin: it allows for a few round trips over a satellite
+/// link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout of a whole request. Origin: the server gives up then.
+/// Timeout of a whole request. Origin: the server abandons a response after the same time.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Minimum interval between searches of the local network. Origin: that of a lone node's polls.
+/// Minimum interval between searches of the local network. Origin: a node without neighbours polls
+/// its peers at the same interval.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A finished request.
@@ -66,7 +68,8 @@ impl SyncDriver {
         self.syncer = Syncer::new(remembered, random(), self.parts.now().mono);
     }
 
-    /// Returns whether the node requests keyrings. An observer is entitled to them only by a roster.
+    /// Returns whether the node may request keyrings. That requires a private network, and for an
+    /// observer also a roster.
     fn may_request(&self) -> bool {
         let secrets = self.parts.handle.lock();
         (self.parts.node.context.role == Role::Member || secrets.roster().is_some())
@@ -79,7 +82,8 @@ impl SyncDriver {
         self.syncer.due().filter(|_| self.may_request()).into_iter().chain(review).min()
     }
 
-    /// Follows the clock and the node's connection. Returns whether the secrets have to be settled.
+    /// Updates the syncer with the current time and the node's connectivity. Returns whether
+    /// `Secrets::settle` needs to be called.
     pub(super) fn review(&mut self) -> bool {
         let (now, view) = (self.parts.now(), self.parts.node.view());
         self.reviewed_at = now.mono;
@@ -116,7 +120,7 @@ impl SyncDriver {
     /// Records the end of a request, after its response was merged.
     pub(super) fn on_outcome(&mut self, outcome: Outcome, has_changed: bool) {
         let (Outcome { job, result, is_legacy }, now) = (outcome, self.parts.now().mono);
-        let is_refusal = result.as_ref().is_err_and(is_closed);
+        let is_refusal = result.as_ref().is_err_and(is_permanent_refusal);
         if job.kind == SyncKind::Pull && (is_refusal || result.is_ok()) {
             self.parts.handle.lock().note_response(job.peer.id, is_refusal, self.parts.unix());
         }
@@ -161,7 +165,7 @@ impl SyncDriver {
         let id = secrets.admission().map(|it| it.roster).filter(|_| job.kind == SyncKind::Pull);
         let sign = |join| SignedRecord::sign(id?, join, now, key).ok();
         let joins = secrets.applications(now).into_iter().filter_map(sign).collect();
-        let application = Application { joins, comes_first: secrets.needs_sponsor(now) };
+        let join_records = JoinRecords { joins, comes_first: secrets.needs_sponsor(now) };
         drop(secrets);
         let view = self.parts.node.view();
         if let Some(entry) = view.entry(&job.peer.id).or_else(|| view.gone_entry(&job.peer.id)) {
@@ -169,19 +173,21 @@ impl SyncDriver {
             job.peer.addrs.extend(self.parts.host.policy(&wanted.used).select(announced).addrs);
         }
         let client = Client::new(self.parts.host.endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
-        self.in_flight.spawn(perform(client, job, request, roster, application, fallback));
+        self.in_flight.spawn(perform(client, job, request, roster, join_records, fallback));
     }
 }
 
-/// The joins that a node presents if the peer does not list it.
-struct Application {
+/// The signed join records that a node presents to a peer whose roster does not list it.
+struct JoinRecords {
     joins: Vec<SignedRecord>,
-    /// Whether the node knows that it is not listed. A `Sync` might then succeed without admitting it.
+    /// Whether to present the records before the `Sync` request. This is set if the node knows that
+    /// it is not on the roster, because a `Sync` might then succeed without admitting it.
     comes_first: bool,
 }
 
-impl Application {
-    /// Returns the first admission or else the last failure, unless there is no join to present.
+impl JoinRecords {
+    /// Presents the join records in turn. Returns the first successful response or else the last
+    /// error, or `None` if there are no records.
     async fn submit(&mut self, session: &Session) -> Option<Result<SyncResponse, AskError>> {
         let mut last = None;
         for join in std::mem::take(&mut self.joins) {
@@ -193,8 +199,9 @@ impl Application {
     }
 }
 
-/// Returns whether a sponsor has refused an invitation for good. Refusals have no codes of their own.
-fn is_closed(error: &AskError) -> bool {
+/// Returns whether a sponsor has permanently refused an invitation. Refusals have no error codes of
+/// their own, so this matches the message.
+fn is_permanent_refusal(error: &AskError) -> bool {
     let refusals = [JoinRefusal::Used, JoinRefusal::Expired, JoinRefusal::Revoked];
     error.kind == FailKind::NotMember
         && refusals.iter().any(|it| error.message.contains(&it.to_string()))
@@ -207,21 +214,22 @@ async fn perform(
     job: SyncJob,
     request: SyncRequest,
     roster: Option<Roster>,
-    mut application: Application,
+    mut join_records: JoinRecords,
     fallback: Option<(Vec<Network>, u64)>,
 ) -> Outcome {
     let result = async {
         let session = client.connect(job.peer.clone()).await?;
-        if application.comes_first
-            && let Some(Ok(admitted)) = application.submit(&session).await
+        if join_records.comes_first
+            && let Some(Ok(admitted)) = join_records.submit(&session).await
         {
             return Ok(admitted);
         }
         let has = move |hash: &_| roster.as_ref().is_some_and(|it| it.contains(hash));
         match session.sync_new_records(request, has).await {
-            // The lease has lapsed in the peer's roster, and the secret has changed since.
+            // This node's lease has lapsed in the peer's roster, and the secret has changed since,
+            // so the node has to join again.
             Err(error) if error.kind == FailKind::NotMember => {
-                application.submit(&session).await.unwrap_or(Err(error))
+                join_records.submit(&session).await.unwrap_or(Err(error))
             }
             result => result,
         }

@@ -36,12 +36,13 @@ use crate::{
     store::data_dir::{DataDir, keyring::MAX_TRUSTED},
 };
 
-/// Shortest and longest wait for work that is due at a Unix time. Origin: a guess; the work may fail,
-/// the clock be set, or the machine suspended.
+/// Minimum and maximum wait for work that is due at a Unix time. Origin: a guess. The minimum
+/// avoids a busy loop if the work fails. The maximum bounds the delay if the clock is set or the
+/// machine is suspended.
 const MIN_WAIT: Duration = Duration::from_millis(100);
 const MAX_WAIT: Duration = Duration::from_secs(60);
-/// How long a switch of networks waits for the disk. Origin: a guess, far below the time for which
-/// the other members wait.
+/// How long the switch to a new secret waits for that secret to be saved. Origin: a guess, far
+/// below the time for which the other members wait for this node to switch.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request to the task.
@@ -84,25 +85,26 @@ pub(super) struct RotationTask {
     keys: SigningKeys,
     settings: SecretSettings,
     /// The operators that inviters have named.
-    kept_trust: BTreeSet<PublicKey>,
+    saved_operators: BTreeSet<PublicKey>,
     /// The state that was last applied.
     applied: Applied,
-    /// The restrictions that the node last got from this task.
+    /// The restrictions that this task last sent to the node.
     restrictions: Option<Restrictions>,
     /// The secrets that the node announces as unsaved.
     unsaved: BTreeSet<NetworkTag>,
-    /// When to retry a network that another handle of the endpoint is in.
+    /// When to retry joining a network that another handle of the endpoint currently occupies.
     follow_at: Option<Duration>,
     standing: StandingLog,
     /// The Unix time at which the next lease of a gone peer ends.
     lease_end: Option<Duration>,
     /// Whether the roster's size was logged.
     has_warned_of_size: bool,
-    /// The untrusted signers, foreign rosters, unlisted nodes and expiring invitations that were logged.
+    /// The keys and ids of the untrusted signers, foreign rosters, unlisted nodes and expiring
+    /// invitations for which a warning was logged.
     warned_of: BTreeSet<[u8; 32]>,
 }
 
-/// The parts of the state whose changes need work.
+/// The parts of the secrets' state that `commit` compares to detect changes that it must apply.
 struct Applied {
     summary: Summary,
     keyring: Option<SignedKeyring>,
@@ -138,7 +140,7 @@ impl RotationTask {
         storage: Storage,
         keys: SigningKeys,
         settings: SecretSettings,
-        kept_trust: BTreeSet<PublicKey>,
+        saved_operators: BTreeSet<PublicKey>,
     ) -> Self {
         Self {
             syncer: SyncDriver::new(parts.clone()),
@@ -150,7 +152,7 @@ impl RotationTask {
             saver: Saver::new(storage),
             keys,
             settings,
-            kept_trust,
+            saved_operators,
             standing: StandingLog::default(),
             lease_end: None,
             has_warned_of_size: false,
@@ -204,7 +206,7 @@ impl RotationTask {
             self.saver.request();
         }
         self.flush().await;
-        // These tasks hold the data directory.
+        // Wait for the requests to end, because their tasks keep the data directory locked.
         self.syncer.in_flight.shutdown().await;
     }
 
@@ -276,8 +278,8 @@ impl RotationTask {
 
     /// Merges a peer's response, and returns whether it changed anything.
     async fn merge(&mut self, peer: &EndpointAddr, response: SyncResponse) -> bool {
-        if self.settings.inviters.contains(&peer.id) && self.kept_trust.is_empty() {
-            self.kept_trust = response.operators.iter().copied().take(MAX_TRUSTED).collect();
+        if self.settings.inviters.contains(&peer.id) && self.saved_operators.is_empty() {
+            self.saved_operators = response.operators.iter().copied().take(MAX_TRUSTED).collect();
             self.trust();
             self.saver.request();
         }
@@ -300,7 +302,8 @@ impl RotationTask {
     /// Makes a change, and responds once it is saved.
     async fn on_request(&mut self, (change, to): ChangeRequest) {
         let if_unsaved = match change {
-            // After a crash, the node would hold the secret without being a member.
+            // A join that cannot be saved is refused. Otherwise, after a crash of this node, the
+            // joiner would hold the secret without being on the roster.
             SecretsChange::Join(..) => Err(Refusal::Unsaved),
             _ => Ok(()),
         };
@@ -342,7 +345,7 @@ impl RotationTask {
         self.settings = settings;
         if !self.parts.handle.lock().configure(configured) {
             // This is a different network, whose inviter names its own operators.
-            self.kept_trust.clear();
+            self.saved_operators.clear();
         }
         self.trust();
         self.syncer.restart();
@@ -353,11 +356,12 @@ impl RotationTask {
 
     fn trust(&self) {
         let own_key = self.keys.operator.as_ref().map(SecretKey::public);
-        self.parts.handle.lock().trust(&self.settings.operators | &self.kept_trust, own_key);
+        self.parts.handle.lock().trust(&self.settings.operators | &self.saved_operators, own_key);
     }
 
-    /// Completes and applies a change, which came from `source` unless this node made it. Unless
-    /// the disk is slow, it is saved before the node switches networks, where local programs follow.
+    /// Completes and applies a change of the secrets or the roster. `source` is the peer that sent
+    /// the change, or `None` if this node made it. Unless the disk is slow, the change is saved
+    /// before the node switches networks, so that local programs can follow it there.
     async fn commit(&mut self, source: Option<&EndpointAddr>) {
         let now = self.parts.now().unix;
         let has_settled = self.parts.handle.lock().settle(&self.keys, fresh_secret, now);
@@ -393,7 +397,7 @@ impl RotationTask {
     fn start_save(&mut self) {
         let mut secrets = self.parts.handle.lock();
         secrets.begin_save();
-        self.saver.start(Snapshot::of(&secrets, &self.kept_trust));
+        self.saver.start(Snapshot::of(&secrets, &self.saved_operators));
     }
 
     fn on_saved(&mut self, is_saved: bool) {
@@ -401,7 +405,8 @@ impl RotationTask {
         self.saver.respond();
     }
 
-    /// Waits for the current write, and for one more if the disk is still behind. Cancel safe.
+    /// Waits for the current write, and then for one more if there are still unsaved changes.
+    /// Cancel safe.
     async fn flush(&mut self) {
         self.finish_save().await;
         if self.saver.due().is_some() {

@@ -15,17 +15,18 @@ use crate::{
 };
 
 /// How long a dead peer may be listed: in an otherwise healthy network, and during other faults.
-const DEAD_FOR: Duration = Duration::from_secs(30);
+const DEAD_WHEN_HEALTHY: Duration = Duration::from_secs(30);
 const DEAD_DURING_FAULTS: Duration = Duration::from_secs(120);
 
 /// How long after its end a fault may still have effects.
 const RECOVERY: Duration = Duration::from_secs(45);
 
-/// How long the lists must then stay right, and the mean bytes per second and node in that time.
+/// How long the lists must stay correct after the recovery, and the limit on the mean traffic
+/// during that time, in bytes per second and node.
 const REST: Duration = Duration::from_secs(40);
 const TRAFFIC_AT_REST: u64 = 1000;
 
-/// The allowances of a check.
+/// The limits that a check enforces.
 #[derive(Clone, Copy)]
 pub(super) struct Bounds {
     /// How long a dead peer may be listed during other faults.
@@ -55,13 +56,14 @@ pub(super) enum Broken {
 
 pub(super) type Verdict = Result<(), (Broken, String)>;
 
-/// What one host has reported of another, and their true connectivity.
+/// What one host (the observer) has reported about another (the subject), and their true
+/// connectivity.
 #[derive(Default, Clone)]
 struct Pair {
     /// The result of replaying the events.
     listed: Option<Peer>,
     has_departed: bool,
-    /// Since when the first could have had one connection to the second.
+    /// Since when the observer could have kept an uninterrupted connection to the subject.
     dialable_since: Option<Duration>,
 }
 
@@ -114,10 +116,12 @@ impl Checker<'_> {
         self.check_lists()?;
         self.check_none_is_joining()?;
         let n_nodes = self.cluster.hosts.iter().flat_map(Host::topics).count().max(1) as u64;
-        // Nodes that started together may all verify a peer and sync in this time.
+        // Allow two requests per node, because nodes that started together may all verify a peer
+        // and sync during this period.
         let rate =
             ((bytes(self) - before) / n_nodes).saturating_sub(2 * REQUEST_BYTES) / REST.as_secs();
-        // A revoked host keeps trying to return.
+        // A revoked host that still runs keeps trying to rejoin, so the traffic limit does not
+        // apply.
         let has_outcast = (0..self.pairs.len())
             .any(|id| self.died_at[id].is_none() && self.is_revoked(id, OPERATOR));
         require(rate <= TRAFFIC_AT_REST || has_outcast, Broken::Traffic, || {
@@ -197,8 +201,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Returns the hosts that have stayed reachable for `id`: one path of possible connections has
-    /// led to each for the time of a recovery.
+    /// Returns, for each host, whether it has stayed reachable from `id`: some path of possible
+    /// connections to it has existed without interruption for the recovery time.
     fn reachable(&self, id: Id) -> Vec<bool> {
         self.reachable_from(vec![id])
     }
@@ -223,7 +227,7 @@ impl Checker<'_> {
     /// of that host, it looks like a crash until the host has found a peer that is not blocked.
     fn was_blocked(&self, hosts: [Id; 2]) -> bool {
         let steps = self.cluster.history.steps.iter();
-        steps.filter(|it| (it.at..it.at + DEAD_FOR).contains(&self.now())).any(|step| {
+        steps.filter(|it| (it.at..it.at + DEAD_WHEN_HEALTHY).contains(&self.now())).any(|step| {
             let Fault::Block(to) = &step.fault else { return false };
             let fewer = if to.len() < step.hosts.len() { to } else { &step.hosts };
             hosts.iter().any(|id| fewer.contains(id) || to.len() == fewer.len() && to.contains(id))
@@ -247,7 +251,7 @@ impl Checker<'_> {
             require(!is_false, Broken::FalseDeparture, what)?;
             let has_returned =
                 std::mem::replace(&mut pair.has_departed, is_departure) && !is_departure;
-            let is_long_dead = self.died_at[of].is_some_and(|at| now > at + DEAD_FOR);
+            let is_long_dead = self.died_at[of].is_some_and(|at| now > at + DEAD_WHEN_HEALTHY);
             require(!(has_returned && is_long_dead), Broken::DeadReturned, what)?;
         }
         if !events.is_empty() {
@@ -283,17 +287,18 @@ impl Checker<'_> {
         let steps = self.cluster.history.steps.iter();
         let steps = steps.filter(|it| !it.fault.changes_secret());
         let mut recent =
-            steps.filter(|it| it.at < died_at + DEAD_FOR && died_at < it.end() + RECOVERY);
+            steps.filter(|it| it.at < died_at + DEAD_WHEN_HEALTHY && died_at < it.end() + RECOVERY);
         let is_calm = recent.all(|it| {
-            let is_lasting = it.until.is_none_or(|until| until >= died_at + DEAD_FOR);
+            let is_lasting = it.until.is_none_or(|until| until >= died_at + DEAD_WHEN_HEALTHY);
             let is_death = it.fault == Fault::Crash || is_strict && it.fault == Fault::Stop;
             is_death && it.at == died_at && is_lasting
         });
-        if self.now() < died_at + if is_calm { DEAD_FOR } else { dead_during_faults } {
+        if self.now() < died_at + if is_calm { DEAD_WHEN_HEALTHY } else { dead_during_faults } {
             return Ok(());
         }
         (0..self.pairs.len()).try_for_each(|id| {
-            // A host that resumes into starvation has not begun its recovery.
+            // A host that resumes from a pause but is still starved of processor time has not begun
+            // its recovery.
             let lasts =
                 |since: Option<Duration>, time| since.is_some_and(|it| self.now() >= it + time);
             let has_run = lasts(self.fit_since[id], RECOVERY)

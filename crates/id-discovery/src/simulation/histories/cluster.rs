@@ -144,7 +144,7 @@ impl<'a> Cluster<'a> {
                     Fault::Stop => is_on = false,
                     Fault::Pause => {
                         faults.paused_until = faults.paused_until.max(step.end());
-                        // Its connections do not outlast the pause.
+                        // A pause that reaches the idle timeout ends the host's connections.
                         faults.is_deaf |= step.end() - step.at >= IDLE_TIMEOUT;
                         is_graceful = false;
                     }

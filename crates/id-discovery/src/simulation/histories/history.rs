@@ -90,7 +90,8 @@ pub(super) struct Layout {
     sites: Vec<usize>,
     pub(super) bootstrap: Vec<Vec<Id>>,
     pub(super) undialable: HashSet<(Id, Id)>,
-    /// The hosts that neither send nor understand roster updates, and hand no overlay over.
+    /// The hosts that model an earlier release. They neither send nor understand roster updates,
+    /// and do not hand their links over to the topic of a new secret.
     pub(super) earlier: Vec<Id>,
 }
 
@@ -207,7 +208,8 @@ impl History {
         let mut history =
             Self { seed, rules, layout: Layout::generate(is_large, rng), steps: Vec::new() };
         let mut at = rng.random_range(60.0..100.0);
-        // The shortest bound applies only to crashes in an otherwise healthy network.
+        // The shortest detection bound applies only to crashes in an otherwise healthy network, so
+        // some histories begin with such a crash.
         if rng.random_ratio(1, 5) {
             history.steps.push(Step::new(at, Fault::Crash, history.layout.pick(rng), 0.0));
             at += 31.0;
@@ -263,7 +265,7 @@ impl History {
         self.steps.iter().map(Step::end).max().unwrap_or_default()
     }
 
-    /// Returns the histories that lack one step, or half of the hosts of one.
+    /// Returns the variants of this history that omit one step, or half of the hosts of one step.
     pub(super) fn smaller(&self) -> Vec<Self> {
         let mut all = Vec::new();
         for (index, step) in self.steps.iter().enumerate() {

@@ -63,7 +63,8 @@ impl Host {
         self.process.as_ref().map_or(&[], |it| &it.topics)
     }
 
-    /// Returns the host's view with the state by which its node judges it.
+    /// Returns the host's view, with the state from which its node decides whether that view is
+    /// complete.
     pub(super) fn listing(&self, now: Duration) -> Listing<'_> {
         Listing {
             view: self.view().expect("the host runs"),
@@ -159,7 +160,8 @@ impl Host {
         self.step(Input::Follow(Follow { source, is_news, ..self.secrets.to_follow() }), network);
     }
 
-    /// Takes the node's events and hints, and its view if that has changed.
+    /// Takes the node's events and hints, and updates the stored view if it has changed. Returns
+    /// whether it has changed.
     fn read(&mut self, network: &mut Network) -> bool {
         let (node, process) = (&mut network.nodes[self.id], self.running());
         let reports = node.reports().map(std::mem::take).unwrap_or_default();
@@ -172,7 +174,7 @@ impl Host {
         has_changed
     }
 
-    /// Runs the task above the node, and returns the requests that it starts.
+    /// Does the work of the rotation task, and returns the requests that it starts.
     pub(super) fn poll(&mut self, network: &mut Network) -> Vec<SyncJob> {
         let (now, is_earlier) = (self.params.clock(network.now), self.params.is_earlier);
         let (has_changed, process) = (self.read(network), self.running());

@@ -71,7 +71,8 @@ fn check_costs(n: usize) {
     let operator = &cluster.hosts[OPERATOR];
     let (view, tag) = (operator.view().unwrap(), operator.secrets.wanted().used.tag());
     let n_followed = view.entries.iter().filter(|it| it.announcement.network_tag == tag).count();
-    // This includes the time at which a network without peers would repeat its announcements.
+    // This period includes the time at which the nodes would repeat their announcements if they had
+    // used the interval for a network without peers.
     let late = run(cluster, 40);
     let revocation = (early.0 + late.0, early.1 + late.1);
     report(&format!(
@@ -183,7 +184,7 @@ fn secret_passes_a_revoked_bastion() {
     check_case(2, Rules::Roster, &layout, &[Step::new(60.0, Fault::Revoke, [21], 0.0)]);
 }
 
-/// Only the overlay's own links lead to the spokes.
+/// The spokes cannot be dialled, so only the existing gossip links reach them.
 #[test]
 fn spokes_follow_a_revocation() {
     let layout = Layout::of(&id_harness::topology::Topology::hubs(1, 20));

@@ -1,5 +1,6 @@
 //! Changes of the secret under the [strict](Bounds::STRICT) check, in which slow hosts count as
-//! reachable. A history whose faults break a guarantee even without the change is not held against it.
+//! reachable. A history is not a failure here if its other faults break a guarantee even without
+//! the change of the secret.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ const REVOKED_AT: f64 = 100.0;
 fn broken_by_change(history: &History) -> Option<Broken> {
     let (broken, what) = check_with(history, Bounds::STRICT).err()?;
     let mut control = history.clone();
-    // A secret that is never added keeps the length of the history.
+    // Replace each change with `UseSecret`, which has no effect if no secret was added. That keeps
+    // the length of the history.
     for step in control.steps.iter_mut().filter(|it| it.fault.changes_secret()) {
         (step.fault, step.hosts) = (Fault::UseSecret, Vec::new());
     }
@@ -86,7 +88,7 @@ fn slow_members_stay_listed() {
 #[test]
 #[ignore = "long"]
 fn member_that_goes_after_it_has_followed_is_reported_in_time() {
-    // It crashes in the first, and shuts down in the second.
+    // The member crashes with the first seed, and shuts down with the second.
     [8, 10].into_iter().for_each(|seed| assert_strict(&generate(seed)));
 }
 
@@ -124,7 +126,8 @@ fn observe(history: &History, mut inspect: impl FnMut(Duration, &mut Host)) {
     }
 }
 
-/// A new secret does not erase the delay that the first pause has taught the others.
+/// The other nodes extend their timeout for a member after its first pause, and a change of the
+/// secret must not reset that.
 #[test]
 fn member_that_pauses_repeatedly_is_reported_once() {
     let pauses = (0..4).map(|n| Step::new(40.0 + 20.0 * f64::from(n), Fault::Pause, [3], 6.0));

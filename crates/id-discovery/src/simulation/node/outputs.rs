@@ -138,7 +138,8 @@ impl Node {
         }
     }
 
-    /// Steps the mesh. Events come last, as the actor receives them after the frames are sent.
+    /// Passes an input to the mesh, and performs its outputs. Events are handled last, because the
+    /// real actor receives them only after the frames have been sent.
     pub(super) fn gossip(&mut self, input: mesh::Input, world: &mut World<'_>) {
         let (is_first, is_earlier) = (self.inner().first.is_some(), self.inner().is_earlier);
         let Some(topic) = self.topic(world) else { return };

@@ -1,4 +1,5 @@
-//! The `admission` file: the id of the node's roster and its own joins, with a checksum.
+//! The `admission` file: the id of the node's roster and the node's own signed join records, with a
+//! checksum.
 //!
 //! It changes only with the network or the invitation. A power cut that damages `roster` and `keyring`
 //! therefore leaves it intact.
@@ -14,7 +15,8 @@ use super::{
 use crate::core::keyring::Admission;
 
 pub(super) const ADMISSION: &str = "admission";
-/// Origin: four times a topic and two joins.
+/// Maximum length of the file. Origin: this is four times the length of a topic and two join
+/// records.
 const MAX_LEN: u64 = 4096;
 /// The format version, the first byte after the checksum.
 const VERSION: u8 = 0;
@@ -32,7 +34,8 @@ impl DataDir {
     }
 }
 
-/// Reads the file in `data_dir`. A corrupt one counts as missing, and is written again from the roster.
+/// Reads the file in `data_dir`. A corrupt file is treated as missing, and is later rewritten from
+/// the roster.
 pub(crate) fn read(data_dir: &Path) -> Option<Admission> {
     decode(&read_bounded(&data_dir.join(ADMISSION), MAX_LEN).ok()??)
 }

@@ -28,7 +28,7 @@ pub(super) fn create_subdir(path: &Path) -> io::Result<()> {
     std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);
     builder.create(path)?;
     #[cfg(unix)]
-    if let Some((user, group)) = rightful_owner(&fs::symlink_metadata(path)?, path) {
+    if let Some((user, group)) = intended_owner(&fs::symlink_metadata(path)?, path) {
         let _ = std::os::unix::fs::lchown(path, Some(user), Some(group));
     }
     Ok(())
@@ -44,10 +44,11 @@ pub(super) fn open_or_create(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Returns the owner of the directory, if root has created `new` in another user's. On Linux,
-/// `id-node` acts as that owner instead; this serves other systems and programs.
+/// Returns the user and group that own the parent directory, if root has created `new` in another
+/// user's directory. On Linux, `id-node` switches to that user instead, so this is needed only on
+/// other systems and in other programs.
 #[cfg(unix)]
-fn rightful_owner(new: &fs::Metadata, path: &Path) -> Option<(u32, u32)> {
+fn intended_owner(new: &fs::Metadata, path: &Path) -> Option<(u32, u32)> {
     use std::os::unix::fs::MetadataExt;
     let dir = fs::metadata(parent(path)).ok()?;
     (new.uid() == 0 && dir.uid() != 0).then(|| (dir.uid(), dir.gid()))
@@ -55,8 +56,9 @@ fn rightful_owner(new: &fs::Metadata, path: &Path) -> Option<(u32, u32)> {
 
 #[cfg(unix)]
 fn give_to_owner(new: &File, path: &Path) {
-    if let Some((user, group)) = new.metadata().ok().and_then(|it| rightful_owner(&it, path)) {
-        // Root in a container may lack the capability, and is then the node's user itself.
+    if let Some((user, group)) = new.metadata().ok().and_then(|it| intended_owner(&it, path)) {
+        // Ignore a failure: root in a container may lack the capability to change owners, and in
+        // that case the node itself runs as root.
         let _ = std::os::unix::fs::fchown(new, Some(user), Some(group));
     }
 }
@@ -137,7 +139,8 @@ pub(crate) fn sync_dir(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Maximum number of saved peers. Origin: far more than are dialled; half a megabyte.
+/// Maximum number of saved peers. Origin: this is far more than are dialled at a start, and takes
+/// half a megabyte.
 pub(crate) const MAX_PEERS: usize = 1024;
 const MAX_LEN: u64 = (MAX_PEERS * (MAX_SIGNED_LEN + 2) + 64) as u64;
 
@@ -205,7 +208,8 @@ fn decode_with(bytes: &[u8], verified: &Verified<'_>) -> Option<Vec<SignedAnnoun
     Some(originals.filter_map(|original| verified.decode(original)).collect())
 }
 
-/// Splits the body into encoded announcements. serde would allocate for the untrusted count.
+/// Splits the body into encoded announcements. This does not use serde, which would allocate memory
+/// according to the untrusted count.
 fn originals(body: &[u8]) -> Option<Vec<&[u8]>> {
     let (version, rest) = postcard::take_from_bytes::<u32>(body).ok()?;
     let (n_originals, mut rest) = postcard::take_from_bytes::<u64>(rest).ok()?;

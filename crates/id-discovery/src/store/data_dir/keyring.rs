@@ -31,7 +31,8 @@ pub struct KeptKeyring {
     pub history: SecretHistory,
 }
 
-/// The exclusive use of a directory's files `network`, `keyring` and `roster`, until it is dropped.
+/// A claim to exclusive use of a directory's `network`, `keyring` and `roster` files. Dropping it
+/// releases the claim.
 #[derive(Debug)]
 pub(crate) struct SecretsClaim(pub(crate) Arc<DataDir>);
 
@@ -42,7 +43,8 @@ impl Drop for SecretsClaim {
 }
 
 impl DataDir {
-    /// Returns `None` if another network stores its secrets here.
+    /// Claims the directory for one network's secrets. Returns `None` if another network has
+    /// claimed it.
     pub(crate) fn claim_secrets(self: &Arc<Self>) -> Option<SecretsClaim> {
         let was_claimed = self.has_secrets_owner.swap(true, Ordering::Acquire);
         (!was_claimed).then(|| SecretsClaim(self.clone()))
@@ -62,7 +64,8 @@ impl DataDir {
         self.write(KEYRING, &encode(kept))
     }
 
-    /// Records that the saved keyring lacks a revocation. An empty file usually fits on a full disk.
+    /// Records that the saved keyring lacks a revocation. The marker is an empty file, which can
+    /// usually be created even on a full disk.
     pub(crate) fn mark_behind(&self, saved: &KeptKeyring) {
         let _ = fs::File::create(self.behind_marker(saved));
     }

@@ -18,7 +18,8 @@ impl DataDir {
     /// Fails if the key file cannot be read or written, is corrupt, or is accessible to other
     /// users.
     pub fn identity(&self) -> Result<SecretKey, DataDirError> {
-        // Deleting `identity` is how a cloned disk is made a machine of its own.
+        // An operator turns a cloned disk into a separate machine by deleting `identity`. The clone
+        // must then not keep the original's operator key.
         if !is_used(&self.path) && self.path.join("seq").exists() {
             self.set_aside_operator_key()?;
         }
@@ -46,7 +47,8 @@ impl DataDir {
         load_or_create(&self.path.join(CLI_KEY))
     }
 
-    /// Removes the CLI key. A node that serves all callers must not make its user recognisable.
+    /// Removes the CLI key. A node that serves all callers needs none, and a stable key would let
+    /// peers recognise its user.
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn remove_cli_key(&self) -> Result<(), DataDirError> {
         self.remove(CLI_KEY)

@@ -6,18 +6,21 @@ use id_proto::{NetworkTag, PeerState, SignedAnnouncement, TagSet, limits::MAX_SI
 
 use super::files::{Verified, load_list, verify_checksum, with_checksum};
 
-/// Maximum number of peers in the file. Origin: the limit of departed peers, and as many live ones.
+/// Maximum number of peers in the file. Origin: this covers the maximum number of departed peers,
+/// and as many live ones.
 pub(super) const MAX_KNOWN: usize = 2048;
 /// Maximum encoded length of a state and its time.
 const MAX_STATE_LEN: usize = 32;
-/// The state of an item that holds a network tag: the following peers were saved by that network,
-/// whichever they announced. Earlier releases skip it.
+/// The value in an item's state field that marks a section header. The item holds a network tag,
+/// and the following peers were saved by that network, whichever tag they announced. Earlier
+/// releases skip such items.
 const SECTION: &str = "network";
-/// The state of an item that holds the tag set of a gone peer. Earlier releases skip it. Live peers
-/// serve their sets again, so those are not saved.
+/// The value in an item's state field that marks the tag set of a gone peer. Earlier releases skip
+/// such items. The tag sets of live peers are not saved, because those peers serve them again.
 const TAG_SET: &str = "tags";
-/// The file's name for [`PeerState::Suspected`], which marks a peer that the node had not verified.
-/// Earlier releases skip it, and would otherwise show such a peer as lost.
+/// The state name under which [`PeerState::Suspected`] is stored. In this file, it marks a peer
+/// that the node had not verified. Earlier releases skip this name, whereas they would show a peer
+/// under the usual name as lost.
 const UNVERIFIED: &str = "unverified";
 const MAX_BODY_LEN: usize = MAX_KNOWN * (MAX_SIGNED_LEN + MAX_STATE_LEN);
 const MAX_LEN: u64 = (MAX_BODY_LEN + 64) as u64;

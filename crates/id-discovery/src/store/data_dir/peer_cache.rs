@@ -69,16 +69,19 @@ impl DataDir {
         self.write(KNOWN, &bytes)
     }
 
-    /// Has later saves put a network's peers under the tag of its new secret.
+    /// Moves a network's cached peers to the tag of its new secret, so that later saves use that
+    /// tag.
     pub(crate) fn rename_network(&self, old: NetworkTag, new: NetworkTag) {
         let PeerCache { peers, known } = &mut *self.peer_cache();
         peers.remove(&old).map(|it| peers.insert(new, it));
         known.remove(&old).map(|it| known.insert(new, it));
     }
 
-    /// Runs `load` with the cached peers, since a start reads the same announcements three times.
+    /// Runs `load` with the cached announcements, whose signatures need no further check. This
+    /// saves time at startup, which reads the same announcements three times.
     pub(super) fn with_verified<T>(&self, load: impl FnOnce(&files::Verified<'_>) -> T) -> T {
-        // A tag set belongs to the file that holds it.
+        // Exclude announcements that have a tag set, so that a loaded announcement gets its tag set
+        // only from its own file.
         let is_plain = |it: &&SignedAnnouncement| it.tag_digest().is_none();
         let peers: Vec<_> =
             self.peer_cache().peers.values().flatten().filter(is_plain).cloned().collect();

@@ -15,11 +15,13 @@ use super::{
 };
 
 const PREFIX: &str = "previous-";
-/// The files of a network, in the order of their removal. Without the first, no node starts in it.
+/// The files of a network, in the order in which they are removed. `network` comes first, because
+/// no node starts in the network without that file.
 const NETWORK_FILES: [&str; 9] =
     ["network", "hosts", "hubs", "drained", "peers", "known", "keyring", "roster", ADMISSION];
 const IDENTITY_FILES: [&str; 3] = ["seq", "operator-key", "identity"];
-/// Origin: more than `known`, the largest of these files, holds for a full table.
+/// Maximum length of a file that is copied. Origin: this exceeds the size of `known`, the largest
+/// of these files, for a full table.
 const MAX_COPY_LEN: u64 = 256 << 20;
 
 /// Returns the kept directories by number, the oldest first.
@@ -67,7 +69,7 @@ impl DataDir {
         if from != self.path {
             NETWORK_FILES[1..].iter().try_for_each(|name| restore(from, name))?;
         } else if let Some(kept) = all(&self.path).into_iter().rfind(has_peers) {
-            // The other network has replaced only these.
+            // The network in which the node has run since has replaced only these files.
             ["peers", "known"].iter().try_for_each(|name| restore(&kept, name))?;
         }
         self.save_network(network).map(drop)

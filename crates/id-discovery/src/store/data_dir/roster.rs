@@ -1,6 +1,7 @@
 //! The `roster` file: the roster's id and its signed records, with a checksum.
 //!
-//! The shelved records come last. Every release drops them again when it reads the file.
+//! Records that were dropped because of the time (shelved records) come last. Every release drops
+//! them again when it reads the file.
 
 use std::{io, path::Path};
 
@@ -16,7 +17,8 @@ use super::{
 use crate::core::roster::Roster;
 
 const ROSTER: &str = "roster";
-/// Origin: each record has at least 100 bytes, and a length prefix of at most three.
+/// Maximum length of the file. Origin: length prefixes add less than 1/32, because each record has
+/// at least 100 bytes and a prefix of at most three.
 const MAX_LEN: u64 = (MAX_ROSTER_LEN + MAX_ROSTER_LEN / 32 + 128) as u64;
 /// The format version, the first byte after the checksum.
 const VERSION: u8 = 0;

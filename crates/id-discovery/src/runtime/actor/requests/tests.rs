@@ -93,7 +93,8 @@ async fn sync_transfers_little_more_than_the_difference() {
     here.close().await;
 }
 
-/// Serves one entry by `ListPeers`, and no later request.
+/// A model of an earlier release. It serves one entry for `ListPeers`, and refuses all other
+/// requests as unsupported.
 #[derive(Debug)]
 struct EarlierRelease(SignedAnnouncement);
 

@@ -1,4 +1,4 @@
-//! Lets a node start that is or was a member, whether or not a sponsor responds.
+//! Starts a current or former member even if no sponsor responds to its invitation.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,8 +14,8 @@ use crate::store::data_dir::DataDir;
 /// to 4 s.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Like [`join`](super::join), for a node that starts next. A former member starts even if no sponsor
-/// responds, and presents the invitation in the background.
+/// Like [`join`](super::join), for a node that is about to start. A former member starts even if no
+/// sponsor responds, and presents the invitation in the background.
 ///
 /// # Errors
 ///
@@ -49,7 +49,8 @@ pub(in crate::runtime::rotation) async fn redeem_before_start(
     };
     let may_start = |stored: &Stored| match error {
         EnrolError::Unreachable(_) | EnrolError::Clock => true,
-        // The node only lacks a file, which it can fetch without the invitation.
+        // The node is still entitled to membership or has only lost its roster file, which it can
+        // fetch without the invitation.
         EnrolError::Refused(_) => stored.has_lost_roster() || stored.is_entitled(),
         _ => false,
     };
@@ -60,8 +61,8 @@ pub(in crate::runtime::rotation) async fn redeem_before_start(
     stay(endpoint, dir, invitation, name).await?.ok_or(error)
 }
 
-/// Keeps the node in the directory's network, if it has one. Saves the hosts, and the join by which the
-/// node can use the invitation later.
+/// Keeps the node in the directory's network, or returns `None` if there is none. Saves the hosts,
+/// and a signed join record with which the node can redeem the invitation later.
 pub(super) async fn stay(
     endpoint: &Endpoint,
     dir: &Arc<DataDir>,

@@ -33,15 +33,16 @@ pub enum Request<'a> {
 /// The work that a [`Request`] needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Transition {
-    /// None: the directory is in the requested state.
+    /// No work is needed, because the directory is in the requested state.
     Stay,
     /// Return to the network whose files are in this directory.
     Resume(PathBuf),
     /// Enter the requested state, which replaces no private network.
     Enter,
-    /// Keep the files of the current private network, and then enter the requested state.
+    /// Save a copy of the current private network's files, and then enter the requested state.
     Replace,
-    /// None: the directory has the private network with this topic, which must be left first.
+    /// The request is refused, because the directory belongs to the private network with this
+    /// topic, which must be left first.
     Refuse(String),
 }
 
@@ -54,7 +55,8 @@ pub struct Stored {
     pub me: Option<PublicKey>,
     /// The last network, if it is private.
     pub network: Option<Network>,
-    /// The roster. After a visit to another network, it is not that of `network`.
+    /// The roster. If the node has since run in another network, the roster does not belong to
+    /// `network`.
     pub roster: Option<Roster>,
     /// The newest known secret of the roster's network.
     pub(super) home: Option<Network>,
@@ -93,7 +95,7 @@ impl Stored {
         self.roster.as_ref()?.member(self.me.as_ref()?, self.now)
     }
 
-    /// Returns the node's admission to its roster, also if that was damaged.
+    /// Returns the node's admission to its roster, even if the roster file is damaged.
     pub(super) fn admission(&self) -> Option<Admission> {
         let saved = self.admission.clone();
         match &self.roster {
@@ -104,12 +106,12 @@ impl Stored {
         }
     }
 
-    /// Returns the id of the roster, also if that was damaged.
+    /// Returns the id of the roster, even if the roster file is damaged.
     pub fn roster_id(&self) -> Option<RosterId> {
         self.roster.as_ref().map(Roster::id).or_else(|| Some(self.admission()?.roster))
     }
 
-    /// Returns the topic of the roster, also if that was damaged.
+    /// Returns the topic of the roster, even if the roster file is damaged.
     pub fn roster_topic(&self) -> Option<&str> {
         let lost = || self.network.as_ref().filter(|_| self.has_lost_roster()).map(Network::topic);
         self.roster.as_ref().map(Roster::topic).or_else(lost)
@@ -154,7 +156,8 @@ impl Stored {
         let current = self.network.as_ref().map(Network::topic);
         let roster = self.roster.as_ref();
         let is_home = roster.is_some_and(|it| Some(it.topic()) == current);
-        // Members send damaged files again. An older copy of them would undo revocations.
+        // Damaged files are fetched again from other members. They are not restored from an older
+        // copy, which would undo revocations.
         let is_damaged = self.has_lost_roster() || is_home && self.home.is_none();
         match request {
             Init(topic) if is_damaged && current == Some(topic) => return Transition::Stay,
@@ -173,7 +176,7 @@ impl Stored {
             (Start(new), Some(topic)) if new.is_private() && new.topic() == topic => {
                 Transition::Stay
             }
-            // A public network changes only the file `network`.
+            // Starting in a public network changes only the file `network`.
             (Start(new), None) if !new.is_private() => Transition::Stay,
             (Init(_) | Join(_), _) if is_home && self.satisfies(request) => Transition::Stay,
             (Init(_), Some(topic)) => Transition::Refuse(topic.to_owned()),
@@ -197,7 +200,8 @@ impl Stored {
         })
     }
 
-    /// Returns the newest files in which this identity has the requested roster.
+    /// Returns the newest directory, either this one or a `previous-N`, in which this identity has
+    /// the requested roster.
     fn resumable(&self, request: Request<'_>) -> Option<PathBuf> {
         // An older copy of the current roster would undo revocations.
         let current = self.roster.as_ref().filter(|_| self.home.is_some()).map(Roster::id);

@@ -1,4 +1,5 @@
-//! Tells the node which secrets to follow. Its [`Switch`](crate::core::rotation::Switch) does the rest.
+//! Passes the secrets that the node should use to its core, whose
+//! [`Switch`](crate::core::rotation::Switch) enters and leaves their topics.
 
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use tracing::warn;
 use super::RotationTask;
 use crate::core::{overlay::Input, rotation::Follow};
 
-/// Delay before retrying a network that another handle of the endpoint is in. Origin: the timeout for
-/// leaving a network.
+/// Delay before retrying a network that another handle of the endpoint is in. Origin: leaving a
+/// network takes at most this long.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 impl RotationTask {
@@ -22,7 +23,8 @@ impl RotationTask {
         }
     }
 
-    /// Follows a new keyring, which `source` has. `is_news` is whether it originates at this node.
+    /// Makes the node switch to the secrets of the current keyring. `source` is a peer that has
+    /// that keyring, and `is_news` is whether the keyring originates at this node.
     pub(super) async fn follow(&mut self, source: Option<&EndpointAddr>, is_news: bool) {
         let (mut follow, joined) =
             (self.parts.handle.lock().to_follow(), self.parts.node.networks());
@@ -50,8 +52,8 @@ impl RotationTask {
         self.parts.node.perform(Input::Follow(follow)).await;
     }
 
-    /// Retries a network that was taken, and announces the secrets that were saved only after the
-    /// node had entered their topics.
+    /// Retries a network that another handle of the endpoint occupied, and announces the secrets
+    /// that were saved only after the node had entered their topics.
     pub(super) async fn follow_if_due(&mut self) {
         let is_saved = !self.unsaved.is_empty()
             && self.parts.handle.lock().to_follow().unsaved != self.unsaved;

@@ -17,8 +17,9 @@ impl RotationTask {
         [own, theirs]: [Option<RosterId>; 2],
         offered: Option<(PublicKey, u64)>,
     ) {
-        // The inviter may still name its operators.
-        let is_learning = self.kept_trust.is_empty() && !self.settings.inviters.is_empty();
+        // An invited node trusts no operator until its inviter has named them, so it is too early
+        // to warn.
+        let is_learning = self.saved_operators.is_empty() && !self.settings.inviters.is_empty();
         let is_untrusted = |(operator, _): &(_, _)| !self.parts.handle.lock().trusts(operator);
         let (me, now) = (self.keys.identity.public(), self.parts.unix());
         let is_listed =
@@ -81,7 +82,8 @@ impl RotationTask {
         }
     }
 
-    /// Warns of nodes that were excluded here while another operator adopted a roster with them.
+    /// Warns about nodes that this node's previous keyring excluded, but that are members of a
+    /// roster which another operator adopted meanwhile.
     pub(super) fn warn_of_dropped_exclusions(&self, before: &Applied) {
         let Some(roster) = self.parts.handle.lock().roster().cloned() else { return };
         let excluded = before.keyring.iter().flat_map(|it| &it.excluded);

@@ -1,7 +1,7 @@
 //! Reads each host's tables at every tick, as scripts and programs would.
 //!
-//! The invariant: an answer that claims success has every peer that the host has listed before, and
-//! that has stayed up and reachable. That includes the host's earlier runs.
+//! The invariant: a list that the host reports as complete contains every peer that the host has
+//! listed before, even in an earlier run, and that has stayed up and reachable since.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ pub(super) struct Reader {
     expected: Vec<bool>,
     /// Since when the host could have dialled each peer, whether or not its node ran.
     pub(super) routes: Vec<Option<Duration>>,
-    /// The whole view in which no expected peer was missing.
+    /// The last unfiltered view in which no expected peer was missing. It is not checked again.
     checked: Option<Arc<View>>,
 }
 
@@ -53,7 +53,8 @@ impl Checker<'_> {
             if missing.is_empty() {
                 continue;
             }
-            // A client with one secret also heeds the number of peers that have only others.
+            // A client with only one secret also sees the number of peers under other secrets, and
+            // so knows that its list is incomplete.
             let omits_peers = secret.is_some_and(|tag| whole.omitted_in(tag).next().is_some());
             if host.listing(self.now()).doubt().is_some() || omits_peers {
                 self.readers[id].checked = None;
@@ -69,7 +70,8 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// A host that doubted its list forever would keep the invariant too.
+    /// Checks that no host is still joining. A host that never reported its list as complete would
+    /// satisfy the invariant trivially.
     pub(super) fn check_none_is_joining(&self) -> Verdict {
         self.cluster.hosts.iter().try_for_each(|host| {
             let doubt = host.view().and_then(|_| host.listing(self.now()).doubt());
