@@ -46,12 +46,12 @@ use crate::{
 
 /// The maximum number of entries read from one response.
 ///
-/// Origin: twice the default capacity of a node's table, 65,536.
+/// Origin: this is twice the default capacity of a node's table, which is 65,536 entries.
 pub const MAX_ENTRIES: u32 = 1 << 17;
 
 /// The default request timeout.
 ///
-/// Origin: the protocol's probe timeout; a live peer responds within two round trips.
+/// Origin: this equals the protocol's probe timeout. A live peer responds within two round trips.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An RPC client that opens a connection for each call. Cheap to clone.
@@ -153,12 +153,13 @@ impl Client {
     /// Requests the peer table of `peer`, including its own entry, up to [`MAX_ENTRIES`].
     ///
     /// Invalid entries (see [`RejectReason`]) are skipped and logged at debug level. Pages are
-    /// verified on the runtime's blocking threads, one for each core at a time. The stream ends
-    /// after the last entry or the first error; entries before an error are valid. It is an error if
-    /// all entries are invalid, as those of a node in another network are.
+    /// verified in parallel on the runtime's blocking threads, up to one page per core. The stream
+    /// ends after the last entry or the first error; entries before an error are valid. The stream
+    /// also fails if all entries are invalid, which happens if `peer` is in another network.
     ///
-    /// A table that is still filling ends in [`FailKind::Busy`]. That of an isolated node is short
-    /// without an error: [`Target::peers`](crate::Target::peers) checks for both.
+    /// If the table is still filling, the stream ends in [`FailKind::Busy`]. An isolated node
+    /// returns an incomplete table without any error. [`Target::peers`](crate::Target::peers)
+    /// detects both cases.
     ///
     /// If the client's network has [former secrets](Network::former), the table includes the peers
     /// that still use one of them, unless `peer` predates protocol version 13.
@@ -184,7 +185,8 @@ impl Client {
         self.list_peers_of(std::future::ready(Ok(self.over(session))), max_entries)
     }
 
-    /// Returns a session in this client's network, on the connection of another.
+    /// Returns a session that shares the connection of `session`, but uses this client's network
+    /// and proof of membership.
     #[doc(hidden)]
     pub fn over(&self, session: &Session) -> Session {
         let mut session = session.clone();
@@ -213,7 +215,8 @@ impl Client {
             let first = listing::with_fallback(first, &network, &session, max_entries);
             let others = session.of_other_secrets(me, &network);
             let pages = merged_tables::tables(first, others, max_entries);
-            // `try_buffered` would yield an error ahead of the pages that are being verified.
+            // `try_buffered` would yield an error before earlier pages that are still being
+            // verified.
             let pages = pages.map_ok(check).map(|page| async { page?.await }).buffered(n_threads);
             require_valid_entry(pages)
                 .and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok))

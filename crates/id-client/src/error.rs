@@ -149,7 +149,7 @@ impl From<ErrorResponse> for AskError {
             _ => FailKind::Internal,
         };
         let mut message = response.message;
-        // The sender may not have truncated it, and a report stores one message for each peer.
+        // The sender may not have truncated the message, and a crawl report stores one per peer.
         message.truncate(message.floor_char_boundary(MAX_ERROR_LEN));
         message.shrink_to_fit();
         Self { kind, message }

@@ -1,8 +1,8 @@
-//! Restarts a dial that iroh has dropped.
+//! Restarts a dial if iroh discards the peer's addresses during the handshake.
 //!
 //! iroh forgets a peer's addresses after a minute without a connection, even while a handshake is
-//! under way, which then sends to no address. A program whose runtime runs only during its calls
-//! meets that at every second dial, if these are over a minute apart.
+//! under way. That handshake then has no address to send to. This affects every second dial of a
+//! program that runs its async runtime only during calls, if the calls are over a minute apart.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use iroh::{
 
 use crate::clock::sleep;
 
-/// Interval between checks of a pending handshake. Origin: QUIC repeats its first packet after a
-/// second, so most handshakes need none.
+/// Interval between checks that iroh still has an address for a pending handshake. Origin: QUIC
+/// retransmits its first packet after a second, so most handshakes end before the first check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Dials `peer`, and runs `finish` on the handshake. Starts again once, if iroh forgets the peer.

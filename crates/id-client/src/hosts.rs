@@ -27,16 +27,17 @@ use tokio::time::timeout;
 use self::plain_quic::PlainQuic;
 use crate::{AskError, FailKind};
 
-/// Timeout of one lookup. Origin: by default, the third name server is queried after 10 s, and each
-/// search domain may wait for a silent first one.
+/// Timeout of one DNS lookup. Origin: with default resolver settings, the third name server is
+/// queried only after 10 s, and an unresponsive first server may delay each search domain.
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout of the key handshake. Origin: QUIC retransmits after one second; later attempts are the
-/// caller's.
+/// Timeout of the handshake that reads a server's key. Origin: it covers QUIC's retransmission
+/// after one second. Further retries are left to the caller.
 const KEY_TIMEOUT: Duration = Duration::from_millis(2500);
-/// Maximum number of addresses of one name that are probed. Origin: HyParView's passive view.
+/// Maximum number of addresses that are probed for one host name. Origin: this is the size of
+/// HyParView's passive view.
 const MAX_PROBED: usize = 30;
 
-/// The reason why an address yields no peer.
+/// The reason why probing an address did not find a usable peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {
     /// No handshake has ended in time.
@@ -48,13 +49,13 @@ pub enum ProbeError {
     /// The server has presented no key.
     #[error("handshake refused: not an id node, or overloaded")]
     Refused,
-    /// The caller denies the node.
+    /// The caller's access lists exclude the node.
     #[error("node {} is excluded by the access lists", .0.fmt_short())]
     Denied(PublicKey),
     /// The node has not proved the secret.
     #[error("node {} has another topic or secret", .0.fmt_short())]
     OtherNetwork(PublicKey),
-    /// The node does not know the request.
+    /// The node's release does not support the authentication request.
     #[error("node {} is too old to prove the secret: upgrade it, or use ID@HOST:PORT", .0.fmt_short())]
     TooOld(PublicKey),
     /// The request has failed.
@@ -90,8 +91,9 @@ pub fn seed(word: &str) -> Option<Seed> {
     seeds.pop().filter(|_| peers.is_empty() && seeds.is_empty())
 }
 
-/// Returns the first node that responds at an address of `seed` and, if `network` is private, passes
-/// `prove` for one of its secrets. A seed with an id is only resolved.
+/// Resolves `seed`, probes its addresses, and returns the first node that responds. If `network` is
+/// private, `prove` must also succeed for that node with one of the network's secrets. If the seed
+/// includes a node id, its addresses are returned without probing.
 pub async fn resolve_seed<'a, F: Future<Output = Result<(), ProbeError>>>(
     endpoint: &Endpoint,
     network: &'a Network,
@@ -120,7 +122,8 @@ pub async fn resolve_seed<'a, F: Future<Output = Result<(), ProbeError>>>(
     first.map(|(peer, _)| peer).map_err(|error| AskError::new(error.kind(), error))
 }
 
-/// Returns at least one address of `seed` that the endpoint has a socket for.
+/// Resolves `seed` to addresses of the IP versions for which `endpoint` has a socket. Fails if
+/// there are none.
 async fn addrs_of(endpoint: &Endpoint, seed: &Seed) -> Result<Vec<SocketAddr>, String> {
     let resolver = endpoint.dns_resolver().map_err(|error| error.to_string())?;
     // The cache keeps negative responses for up to an hour.

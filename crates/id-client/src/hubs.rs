@@ -1,8 +1,9 @@
 //! Dials through the hubs of a private network.
 //!
-//! A peer is connected to all hubs that it can reach, and announces none. A dial tries the hubs beside
-//! the peer's own addresses, and iroh then looks for a direct path. Nothing has to be announced when a
-//! hub fails, and no announcement can name a relay.
+//! Each peer stays connected to all hubs that it can reach, but does not list them in its
+//! announcement. A dial tries the hubs in addition to the peer's own addresses, and iroh then looks
+//! for a direct path. As a result, a hub's failure requires no new announcements, and an
+//! announcement cannot make the endpoint contact a relay.
 
 mod groups;
 mod head_start;
@@ -41,7 +42,8 @@ pub use self::{
 };
 use crate::{AddressPolicy, Client, Depth, Limits, PathKind, Route};
 
-/// Timeout for finding the hubs before a crawl. Origin: two requests, each with a retransmission.
+/// Timeout for finding the hubs before a crawl. Origin: it allows for two requests, each with one
+/// retransmission.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The hubs through which an endpoint reaches members behind NAT. Clones share their state.
@@ -51,24 +53,26 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// that the endpoint joins, and a [`Target`](crate::Target) adds the hubs that its ticket names. Dial
 /// peers by id: iroh contacts any relay in an address.
 ///
-/// iroh sees all hubs as one relay, `http://hubs.invalid/`, which is kept from lookup services. That
-/// relay stays connected when the hubs fail, and does not exist before one is known. So do not await
-/// `Endpoint::online`: a `Target` needs no wait, and a node has `Discovery::joined`.
+/// iroh sees all hubs as a single virtual relay, `http://hubs.invalid/`, which is not published to
+/// lookup services. That relay stays connected even if all hubs fail, and does not exist until a
+/// hub is known. So do not await `Endpoint::online`: a `Target` can be used at once, and a node can
+/// await `Discovery::joined` instead.
 ///
-/// The preset also sets the endpoint's HTTP proxy, to a port on loopback from which it serves the
-/// hubs. If you set another proxy after it, the hubs still work, but a failed one can block the others.
-/// A warning (`preset_conflict`) names a relay, proxy or address filter that conflicts with the preset.
+/// The preset also points the endpoint's HTTP proxy at a loopback port, on which it serves the
+/// virtual relay. If you set another proxy after the preset, the hubs still work, but a failed hub
+/// can block the others. A relay, proxy or address filter that conflicts with the preset is logged
+/// as a warning (`preset_conflict`).
 #[derive(Debug, Clone, Default)]
 pub struct Hubs {
     state: Arc<Mutex<State>>,
-    /// The network whose hubs this handle reads and sets, unless it is the preset itself.
+    /// Identifies the network whose hubs this handle reads and sets. `None` for the preset itself.
     lease: Option<Arc<Lease>>,
 }
 
 /// The result of an endpoint's last dial of a hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Login {
-    /// The first dial, or the first after a lost connection, has not ended.
+    /// The first dial, or the first redial after a lost connection, is still in progress.
     Pending,
     /// The hub relays for this endpoint.
     Active,
@@ -76,30 +80,35 @@ pub enum Login {
     Refused,
     /// No hub has responded at the address.
     Failed,
-    /// The hub would relay, but iroh is not connected to the multiplexer.
+    /// The hub cannot relay for this endpoint, because iroh is not connected to the local
+    /// multiplexer.
     Detached,
 }
 
 #[derive(Debug, Default)]
 struct State {
     groups: Groups,
-    /// A node that is never dialled through a hub.
+    /// The node on this machine, which is never dialled through a hub.
     local: Option<PublicKey>,
     connections: Vec<WeakConnectionHandle>,
-    /// The last two outer addresses of each IP version, the newest last. An endpoint drops an address with a delay.
+    /// The endpoint's last two external addresses of each IP version, the newest last. The previous
+    /// one is kept because the endpoint still reports a removed address for a while.
     outer: Vec<SocketAddr>,
     head_starts: HeadStarts,
 }
 
 impl Hubs {
-    /// Names this machine's node, which needs no hub.
+    /// Sets the id of this machine's node, which is then never dialled through a hub.
     #[doc(hidden)]
     pub fn set_local(&self, node: PublicKey) {
         self.lock().local = Some(node);
     }
 
-    /// Prepares a crawl: adds the hubs that the first seed lists, unless one with a global address is
-    /// known. A hub is used only at an address where it has proved its key.
+    /// Prepares a crawl by adding the hubs that are in the first seed's table. A hub is used only
+    /// at an address where a handshake has authenticated it.
+    ///
+    /// Does nothing if a hub with a global address is already known, if the crawl has depth 0, or
+    /// if the first seed is this machine's node.
     #[doc(hidden)]
     pub async fn discover(&self, endpoint: &Endpoint, seeds: &[EndpointAddr], limits: &Limits) {
         let has_global = self.own().iter().any(|hub| AddressPolicy::is_global(hub.addr.ip()));
@@ -158,8 +167,9 @@ impl Hubs {
     }
 }
 
-/// Removes the relays that `endpoint` must not contact from a peer's address: a hub admits only an
-/// endpoint with [`Hubs`], and such an endpoint uses no other relay.
+/// Removes the relays that `endpoint` must not contact from a peer's address. Hub URLs are always
+/// removed, because a hub admits only endpoints that log in through [`Hubs`]. An endpoint with that
+/// preset uses no other relays, so for it all relay URLs are removed.
 pub(crate) fn dialable(endpoint: &Endpoint, mut peer: EndpointAddr) -> EndpointAddr {
     if peer.relay_urls().next().is_some() && Hubs::of(endpoint).is_some() {
         peer.addrs.retain(|it| !matches!(it, TransportAddr::Relay(_)));

@@ -7,7 +7,7 @@
 //! - [`Crawler`] queries peers breadth first, within [`Limits`] that are finite by default. A
 //!   running [`Crawl`] yields [`CrawlEvent`]s, and ends in a [`CrawlReport`] that accounts for
 //!   every peer found.
-//! - [`advanced`] has the parts that few programs name.
+//! - [`advanced`] contains the types and functions that few programs need to import.
 //!
 //! ```no_run
 //! use id_client::{Limits, Target, iroh::Endpoint};
@@ -24,16 +24,18 @@
 //!
 //! # Guarantees
 //!
-//! - The caller binds and closes the endpoint. Only [`Endpoints`], for crawls of thousands of
-//!   peers, binds more through a function of the caller's, and closes these in tasks of its own.
-//! - Only the preset [`Hubs`] spawns other tasks, which end with its endpoint. The futures and streams of a [`Client`] are `Send + 'static`, and
-//!   dropping one cancels its request. Signatures in long responses are verified on tokio's blocking threads,
-//!   one page for each core at a time; in browsers, on the page's thread.
+//! - The caller binds and closes the endpoint. The exception is [`Endpoints`], for crawls of
+//!   thousands of peers. It binds more endpoints through a function that the caller provides, and
+//!   closes them in background tasks.
+//! - Apart from that, only the preset [`Hubs`] spawns tasks, which end with its endpoint. The
+//!   futures and streams of a [`Client`] are `Send + 'static`, and dropping one cancels its
+//!   request. Signatures in long responses are verified on tokio's blocking threads, up to one page
+//!   per core at a time. In browsers, they are verified on the web page's thread.
 //! - An announcement is accepted only with a valid signature, the expected network tag and a
 //!   plausible timestamp. See [`RejectReason`].
 //! - A length claimed by a peer never determines an allocation. See [`frame`].
 //! - Announced addresses in local networks are dialled only as [`AddressPolicy`] allows.
-//! - [`Target`] never passes a short list off as complete. See [`Verdict`].
+//! - [`Target`] never reports an incomplete list as complete. See [`Verdict`].
 //! - A peer's failure is recorded in the report, and never fails the crawl.
 //! - Nothing is printed, and no file is written. Only [`Target::local`] reads a node's files.
 #![forbid(unsafe_code)]

@@ -1,10 +1,14 @@
 //! Dials that reach the wrong node at one of several addresses.
 //!
-//! Addresses such as Docker's 172.17.0.1 or a home network's 192.168.1.2 lead to another machine at
-//! each site. iroh sends a handshake to all addresses of a peer and continues with the first response,
-//! so a nearby wrong node fails every dial, and iroh has no way to forget its address. The dial is
-//! therefore repeated with the intended node's id among its ALPNs, which all other nodes ignore.
-//! Naming it in every dial would show it to eavesdroppers, and turn a changed identity into a timeout.
+//! Addresses such as Docker's 172.17.0.1 or a home network's 192.168.1.2 lead to a different
+//! machine at each site. iroh sends a handshake to all addresses of a peer and continues with the
+//! first response. A wrong node that is nearby therefore makes every dial fail, and iroh cannot be
+//! told to forget its address.
+//!
+//! Such a dial is repeated with an additional ALPN that contains a prefix of the intended node's
+//! id. All other nodes ignore that handshake. The first dial omits this ALPN, because it reveals
+//! the id to eavesdroppers, and because a peer that has changed its key would cause a timeout
+//! instead of a handshake error.
 
 use std::{future::pending, time::Duration};
 
@@ -24,14 +28,14 @@ use crate::{
 };
 
 const PREFIX: &[u8] = b"id/to/";
-/// Number of id bytes after [`PREFIX`]. Origin: enough to tell nodes apart; they are sent
-/// unencrypted.
+/// Number of id bytes after [`PREFIX`]. Origin: four bytes suffice to distinguish nodes, and they
+/// are sent unencrypted.
 const ID_LEN: usize = 4;
-/// Timeout of the second dial, after which the first error is reported. Origin: three lost packets,
-/// or a first connection to a relay.
+/// Timeout of the redial, after which the first dial's error is reported. Origin: it allows for
+/// three lost packets, or for a first connection to a relay.
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for [`connect_watched`]. Origin: four times the default time to detect a crash, and less
-/// than QUIC's timeout, whose error would not name the cause.
+/// Timeout of the redial in [`connect_watched`]. Origin: it is four times the default time to
+/// detect a crash. It is also shorter than QUIC's timeout, whose error would hide the cause.
 const WATCHED_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Connects like [`Endpoint::connect_with_opts`], but redials if another node responds first at one
@@ -52,7 +56,8 @@ pub async fn connect(
     dial(endpoint, peer, alpn, options).await
 }
 
-/// Does the work of [`connect`], for an address whose relays the endpoint may use.
+/// Dials like [`connect`], but uses `peer` as given. The caller must have removed the relays that
+/// the endpoint may not use.
 pub(crate) async fn dial(
     endpoint: &Endpoint,
     peer: EndpointAddr,
@@ -67,13 +72,15 @@ pub(crate) async fn dial(
 
 /// Like [`connect`], for a caller that cancels the dial when the peer is lost.
 ///
-/// Another node may have taken the address of a peer that has crashed. Its response counts as silence,
-/// even at the peer's only address, so that the caller reports the loss and not that node's refusal.
+/// Another node may have taken over the address of a crashed peer. That node's response is ignored,
+/// even if the peer has no other address, so that the caller reports the peer as lost instead of
+/// reporting a failed handshake.
 ///
 /// # Errors
 ///
-/// Fails if the peer is unreachable, or does not serve `alpn`. A node that neither serves `alpn` nor
-/// applies [`is_misdialled`] cannot be told from the peer.
+/// Fails if the peer is unreachable, or does not serve `alpn`. If another node at the address
+/// neither serves `alpn` nor applies [`is_misdialled`], its refusal is indistinguishable from a
+/// refusal by the peer.
 pub async fn connect_watched(
     endpoint: &Endpoint,
     peer: EndpointAddr,
@@ -85,7 +92,7 @@ pub async fn connect_watched(
         result => return Ok(result?),
     };
     let dial = async {
-        match dial_with_hint(endpoint, id.into(), alpn, ConnectOptions::new()).await {
+        match dial_with_target_alpn(endpoint, id.into(), alpn, ConnectOptions::new()).await {
             Err(ConnectError::Connecting { source, .. }) if has_other_key(&source) => {
                 pending().await
             }
@@ -103,7 +110,7 @@ pub(crate) async fn redial(
     options: ConnectOptions,
     error: ConnectingError,
 ) -> Result<Connection, ConnectError> {
-    // The first dial may have held the hubs back.
+    // The first dial may have tried only the direct addresses, so add the hubs.
     let peer = with_hubs(endpoint, peer.into());
     if !is_tls_failure(&error)
         || peer.is_empty()
@@ -111,17 +118,17 @@ pub(crate) async fn redial(
     {
         return Err(error.into());
     }
-    let dial = dial_with_hint(endpoint, peer, alpn, options);
+    let dial = dial_with_target_alpn(endpoint, peer, alpn, options);
     clock::timeout(REDIAL_TIMEOUT, dial).await.unwrap_or_else(|_| Err(error.into()))
 }
 
-async fn dial_with_hint(
+async fn dial_with_target_alpn(
     endpoint: &Endpoint,
     peer: EndpointAddr,
     alpn: &[u8],
     options: ConnectOptions,
 ) -> Result<Connection, ConnectError> {
-    let options = options.with_additional_alpns(vec![hint(&peer.id)]);
+    let options = options.with_additional_alpns(vec![target_alpn(&peer.id)]);
     Ok(endpoint.connect_with_opts(peer, alpn, options).await?.await?)
 }
 
@@ -130,14 +137,15 @@ async fn dial_with_hint(
 pub fn is_misdialled(incoming: &Incoming, me: &PublicKey) -> bool {
     let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
     let mut alpns = alpns.into_iter().flatten().map_while(Result::ok);
-    alpns.any(|alpn| alpn.starts_with(PREFIX) && alpn != hint(me))
+    alpns.any(|alpn| alpn.starts_with(PREFIX) && alpn != target_alpn(me))
 }
 
-fn hint(peer: &PublicKey) -> Vec<u8> {
+fn target_alpn(peer: &PublicKey) -> Vec<u8> {
     [PREFIX, &peer.as_bytes()[..ID_LEN]].concat()
 }
 
-/// Returns whether the responder had another key, or refused the protocol before it showed one.
+/// Returns whether the handshake ended in a TLS alert: the responder had another key, or rejected
+/// the ALPN before presenting its key.
 fn is_tls_failure(error: &ConnectingError) -> bool {
     let code = match error {
         ConnectingError::ConnectionError { source, .. } => match source {
@@ -150,7 +158,8 @@ fn is_tls_failure(error: &ConnectingError) -> bool {
     TLS_ALERTS.contains(&u64::from(code))
 }
 
-/// Returns whether the TLS alert was our own, which means that the responder did not prove the key.
+/// Returns whether this side sent the TLS alert, which means that the responder did not present the
+/// expected key.
 fn has_other_key(error: &ConnectingError) -> bool {
     let is_local = matches!(
         error,

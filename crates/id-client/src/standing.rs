@@ -1,10 +1,12 @@
-//! A node's standing in its network: the one value that logs, tools and libraries report.
+//! A node's standing: a summary of its membership and connectivity, which logs, tools and libraries
+//! all report.
 
 use std::{borrow::Cow, fmt};
 
 use id_proto::StatusReport;
 
-/// The status channels that carry the state, the cause and the advice.
+/// The keys in a status report's `channels` under which the state, the cause and the advice are
+/// sent.
 const CHANNELS: [&str; 3] = ["standing", "standing_cause", "standing_advice"];
 
 /// A node's standing in its network.
@@ -33,7 +35,7 @@ pub enum StandingState {
     Alone,
     /// The node reaches none of the peers that it expects.
     Isolated,
-    /// The node has the secret, but is not on the roster, and will not get the next one.
+    /// The node has the secret, but is not on the roster, so it will not receive the next secret.
     Unlisted,
     /// The node's lease has ended, and cannot be renewed.
     Expired,
@@ -102,7 +104,7 @@ impl Standing {
     pub fn into_doubt(self, is_isolated: bool) -> Option<Self> {
         match self.state {
             StandingState::Member | StandingState::Alone => None,
-            // It takes part in the network until the secret changes.
+            // An unlisted node takes part in the network until the secret changes.
             StandingState::Unlisted if !is_isolated => None,
             _ => Some(self),
         }

@@ -1,4 +1,4 @@
-//! The short path from this machine's node, a ticket or an address to a list of peers.
+//! The high-level API, which lists peers given this machine's node, a ticket or an address.
 
 mod fallback;
 mod location;
@@ -23,7 +23,7 @@ use tracing::warn;
 
 pub use self::peer_list::{PeerInfo, PeerList};
 use self::{
-    fallback::{Candidates, spares_among},
+    fallback::{Candidates, select_fallbacks},
     location::Location,
     table::{Scope, Table},
 };
@@ -36,7 +36,8 @@ use crate::{
     quic::{compatible_crypto_provider, crypto_provider},
 };
 
-/// How long a listing waits for a table that is filling. Origin: a node searches for 15 s.
+/// How long a listing waits for a table that is still filling. Origin: it exceeds the 15 s for
+/// which a joining node searches for peers.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 const STALE_SECRET: &str = "the network refuses this client. Most likely its secret has changed, as after any \
@@ -55,10 +56,11 @@ const UNUSED_RELAYS: &str = "this endpoint has hubs in place of the relays that 
 /// In a private network, a parsed target falls back to the ticket's hubs and to members of its last
 /// list if its node does not respond. It cannot follow a change of the secret.
 ///
-/// `&Target` is a preset for [`Endpoint::bind`]. For a remote node in a network without a secret, it
-/// selects the relays and address lookup of n0, as a default node does. Otherwise it selects only the
-/// relays in the ticket, or else [`Hubs`]. Relays may have certificates from the system's roots. An
-/// endpoint with hubs serves any number of targets. Call at once, without awaiting `Endpoint::online`.
+/// `&Target` is a preset for [`Endpoint::bind`]. For a remote node in a network without a secret,
+/// it selects the relays and address lookup of n0, as a default node does. Otherwise it selects
+/// only the relays in the ticket, or else [`Hubs`]. Relay certificates are also accepted if they
+/// chain to the system's root certificates. One endpoint with hubs can be used for any number of
+/// targets. The target can be used right after binding: do not await `Endpoint::online`.
 #[derive(Debug, Clone)]
 pub struct Target {
     location: Location,
@@ -68,12 +70,14 @@ pub struct Target {
     memory: Arc<Mutex<Memory>>,
 }
 
-/// What a target keeps between calls.
+/// The state that a target keeps between calls.
 #[derive(Debug, Default)]
 struct Memory {
-    /// Members of the last complete list.
-    spares: Vec<EndpointAddr>,
-    /// The target's hubs on the last endpoint that was bound with another preset.
+    /// Members from the last complete list, which are tried if the target's own nodes do not
+    /// respond.
+    fallbacks: Vec<EndpointAddr>,
+    /// The handle for this target's hubs on the most recently used endpoint that was bound with a
+    /// different `Hubs` preset than the target's own.
     hubs: Option<Hubs>,
     has_warned: bool,
 }
@@ -139,9 +143,10 @@ impl Target {
         }
     }
 
-    /// Returns the present and the gone peers, and whether that list is complete. Waits for up to 20 s
-    /// while the node's table is filling. Among a ticket's nodes, one with a complete list is preferred.
-    /// A node serves each endpoint one list in two seconds, after a burst; further calls wait.
+    /// Returns the present and the gone peers, and whether that list is complete. Waits for up to
+    /// 20 s while the node's table is filling. If a ticket names several nodes, one with a complete
+    /// list is preferred. After an initial burst, a node's rate limit allows each endpoint one call
+    /// every two seconds, and more frequent calls are delayed.
     ///
     /// # Errors
     ///
@@ -170,7 +175,7 @@ impl Target {
         let first =
             timeout((limits.timeout / 4).min(JOIN_TIMEOUT), candidates.first_responding()).await;
         let mut first = match first {
-            Ok(Err(error)) if seeds.is_empty() => return Err(self.explain(error, &candidates)),
+            Ok(Err(error)) if seeds.is_empty() => return Err(self.add_advice(error, &candidates)),
             first => first.ok().and_then(Result::ok),
         };
         if let Some((addr, node)) = &mut first {
@@ -186,21 +191,22 @@ impl Target {
         let crawler = Crawler::builder(endpoint.clone()).network(candidates.network.clone());
         let mut report = crawler.seeds(seeds.clone()).limits(rest).start().run().await;
         (report.limits, report.duration) = (limits, report.duration + waited);
-        self.warn_of_reach(&report, endpoint);
+        self.warn_of_preset_conflict(&report, endpoint);
         match Verdict::of_crawl(&report, &client, &seeds, first.as_ref().map(|it| &it.1)).await {
-            Verdict::Complete => {
-                self.remember(report.peers.iter().flat_map(|it| &it.announcement), &candidates)
-            }
+            Verdict::Complete => self
+                .store_fallbacks(report.peers.iter().flat_map(|it| &it.announcement), &candidates),
             Verdict::Doubtful(_) => _ = report.stopped_by.get_or_insert(StopReason::Incomplete),
             Verdict::Truncated(_) | Verdict::Failed(_) => {
-                report.failure().map_or(Ok(()), |error| Err(self.explain(error, &candidates)))?;
+                report
+                    .failure()
+                    .map_or(Ok(()), |error| Err(self.add_advice(error, &candidates)))?;
                 report.stopped_by.get_or_insert(StopReason::Incomplete);
             }
         }
         Ok(report)
     }
 
-    /// Reads a table, again while the node is joining or changes its secret.
+    /// Reads a node's table, and retries while the node is joining or changing its secret.
     async fn table(&self, endpoint: &Endpoint, scope: Scope) -> Result<Table, AskError> {
         let (started, mut switch) = (Instant::now(), SecretSwitch::default());
         loop {
@@ -212,7 +218,7 @@ impl Target {
             };
             let secret = self.network.is_none().then(|| candidates.network.tag());
             if started.elapsed() >= JOIN_TIMEOUT || !switch.retries(&verdict, secret).await {
-                return result.map_err(|error| self.explain(error, &candidates));
+                return result.map_err(|error| self.add_advice(error, &candidates));
             }
         }
     }
@@ -234,7 +240,7 @@ impl Target {
             };
             match (result, &best) {
                 (Ok(table), _) if table.verdict.is_complete() => {
-                    self.remember(&table.peers, candidates);
+                    self.store_fallbacks(&table.peers, candidates);
                     return Ok(table);
                 }
                 (result, None | Some(Err(_))) => best = Some(result),
@@ -259,29 +265,30 @@ impl Target {
         let of_ticket =
             self.location.hubs().map(|it| EndpointAddr::new(it.id).with_ip_addr(it.addr));
         let is_private = network.is_private();
-        let spares = of_ticket.filter(|_| is_private).chain(self.memory().spares.clone());
-        Ok(Candidates::new(Client::new(endpoint.clone()), (network, hubs), named, spares))
+        let fallbacks = of_ticket.filter(|_| is_private).chain(self.memory().fallbacks.clone());
+        Ok(Candidates::new(Client::new(endpoint.clone()), (network, hubs), named, fallbacks))
     }
 
-    /// Keeps some `peers` to fall back to. Anyone can join an open network, and invent its list.
-    fn remember<'a>(
+    /// Stores some of `peers` as fallbacks for later calls. This is limited to private networks,
+    /// because anyone can join an open network and serve a fabricated list.
+    fn store_fallbacks<'a>(
         &self,
         peers: impl IntoIterator<Item = &'a SignedAnnouncement>,
         candidates: &Candidates,
     ) {
         if candidates.network.is_private() && !self.location.is_local() {
-            self.memory().spares = spares_among(peers, candidates);
+            self.memory().fallbacks = select_fallbacks(peers, candidates);
         }
     }
 
-    /// Adds the likely cause and its remedy to the error of a remote private network.
-    fn explain(&self, error: AskError, candidates: &Candidates) -> AskError {
+    /// Adds the likely cause and its remedy to an error from a remote node of a private network.
+    fn add_advice(&self, error: AskError, candidates: &Candidates) -> AskError {
         let is_silence = matches!(error.kind, FailKind::Timeout | FailKind::NoAddress);
         let lacks_hubs = candidates.hubs.is_none() && self.location.hubs().next().is_some();
         let (kind, advice) = match error.kind {
             _ if self.location.is_local() || !candidates.network.is_private() => return error,
             FailKind::NotMember | FailKind::Refused => (error.kind, STALE_SECRET),
-            _ if candidates.hubs_refuse() => (FailKind::NotMember, STALE_SECRET),
+            _ if candidates.is_refused_by_hubs() => (FailKind::NotMember, STALE_SECRET),
             kind if is_silence && lacks_hubs => (kind, UNUSED_HUBS),
             _ => return error,
         };
@@ -289,7 +296,7 @@ impl Target {
     }
 
     /// Warns once if peers may have failed only because of the endpoint's preset.
-    fn warn_of_reach(&self, report: &CrawlReport, endpoint: &Endpoint) {
+    fn warn_of_preset_conflict(&self, report: &CrawlReport, endpoint: &Endpoint) {
         let failed =
             report.peers.iter().filter(|it| matches!(it.status, PeerStatus::Failed { .. }));
         let mut failed = failed.filter_map(|it| it.announcement.as_ref());

@@ -14,21 +14,23 @@ use crate::{
     clock::{self, Instant, sleep},
 };
 
-/// Origin: a join takes a few round trips, and a node serves many more requests.
+/// Interval between polls of a node that is joining or changing its secret. Origin: a join takes
+/// only a few round trips, and a node can serve a much higher request rate.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long this machine's node may refuse a secret while it changes to another. Origin: it waits
-/// 2 s for its disk.
-const SWITCH_TIME: Duration = Duration::from_secs(4);
-/// Timeout of each request before a crawl. Origin: a first connection through a relay.
-const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of a crawl's start nodes whose standing is requested. Origin: a guess; one with a
-/// complete list suffices.
-const MAX_JUDGED: usize = 8;
+/// How long this machine's node may keep refusing a secret while it switches to another. Origin:
+/// the node waits up to 2 s for its disk during the switch.
+const SECRET_SWITCH_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout of each request that precedes a crawl. Origin: it allows for a first connection through
+/// a relay.
+const PRE_CRAWL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of a crawl's start nodes whose standing is requested. Origin: a guess. A single
+/// start node with a complete list suffices.
+const MAX_CHECKED_SEEDS: usize = 8;
 
 /// The verdict on a list of peers.
 ///
-/// It rests on the node's own report. A node that still has neighbours cannot tell a partition from
-/// a crash of the other side, and lists its own side as complete.
+/// The verdict relies on the node's own status report. A node that still has neighbours cannot
+/// distinguish a partition from a crash of the other side, and reports its own side as complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
@@ -36,7 +38,8 @@ pub enum Verdict {
     Complete,
     /// The node is joining or isolated, or has lost its membership.
     Doubtful(Standing),
-    /// The node has sent a part of its table, but not the rest, or not its standing.
+    /// The node has sent entries, but the request for the rest of its table or for its standing
+    /// failed.
     Truncated(AskError),
     /// No node has sent a valid entry.
     Failed(AskError),
@@ -61,8 +64,9 @@ impl Verdict {
         self.standing().is_some_and(Standing::is_joining)
     }
 
-    /// Judges the lists of a crawl's `seeds`, one of which must be complete. `first` is the first
-    /// seed, if it was queried before the crawl. [`CrawlReport::stopped_by`] is a separate matter.
+    /// Returns the verdict on a crawl, which is complete if at least one of its `seeds` had a
+    /// complete list. `first` is the first seed, if it was queried before the crawl. A crawl that
+    /// ended early can still get a complete verdict, so check [`CrawlReport::stopped_by`] too.
     pub async fn of_crawl(
         report: &CrawlReport,
         client: &Client,
@@ -76,7 +80,7 @@ impl Verdict {
             (peer.told.is_some() && peer.has_valid_entry() || is_empty)
                 .then_some((rank, seed, peer))
         });
-        let judged = crawled.take(MAX_JUDGED).map(|(rank, seed, peer)| async move {
+        let judged = crawled.take(MAX_CHECKED_SEEDS).map(|(rank, seed, peer)| async move {
             (rank, Self::of_seed(report, (seed, peer), client, first.filter(|_| rank == 0)).await)
         });
         let (mut judged, mut others) = (judged.collect::<FuturesUnordered<_>>(), Vec::new());
@@ -104,11 +108,12 @@ impl Verdict {
         }
         let is_out_of_time =
             matches!(report.stopped_by, Some(StopReason::Timeout | StopReason::Interrupted));
-        // A cached response was judged when it was saved, and its node need not run any more.
+        // A cached response was checked when it was saved, and its node may have stopped since.
         let is_cached = peer.dialled.is_empty();
-        // A node may stop, or change its secret, during a long crawl. Its list then stands if it is
-        // as long as the table that the node had called complete just before.
-        let is_vouched_for = before.zip(peer.told).is_some_and(|(node, told)| {
+        // A node may stop, or change its secret, during a long crawl. Its list is then still
+        // accepted if the node reported a complete table just before the crawl, and the list has at
+        // least as many peers as that table had.
+        let covers_complete_table = before.zip(peer.told).is_some_and(|(node, told)| {
             node.verdict.is_complete() && told.n_peers >= node.table_size
         });
         let verdict = match before {
@@ -120,13 +125,14 @@ impl Verdict {
             _ => StartNode::query(client, seed.clone()).await.verdict(),
         };
         match verdict {
-            Self::Failed(_) if is_cached || is_vouched_for => Self::Complete,
+            Self::Failed(_) if is_cached || covers_complete_table => Self::Complete,
             Self::Failed(error) => Self::Truncated(error),
             verdict => verdict,
         }
     }
 
-    /// Judges a listing that has failed after its first entries. A rate limit refuses it at the start.
+    /// Returns the verdict on a listing that failed after its first entries. `Busy` then means that
+    /// the table is still filling, because a rate limit would have refused the whole request.
     fn of_partial(error: AskError) -> Self {
         match error.kind {
             FailKind::Busy => Self::Doubtful(StandingState::Joining.because(error.message)),
@@ -134,16 +140,19 @@ impl Verdict {
         }
     }
 
-    /// Judges the list that a client in `network` gets from a node with this `status`.
+    /// Returns the verdict on the list that a client in `network` would get from a node with this
+    /// `status`.
     fn of_status(status: StatusReport, network: &Network) -> Self {
         let count =
             |name: &str| status.counters.iter().find(|it| it.0 == name).map_or(0, |it| it.1);
-        // `ListAllPeers` has these peers, or else ends in `Busy`. While there are any, the counter
-        // `joining` is set for the callers of `ListPeers`.
+        // A client that knows former secrets sends `ListAllPeers`, which either includes the peers
+        // under removed secrets or ends in `Busy`. While such peers exist, the node sets `joining`
+        // for the callers of `ListPeers`, so this client must ignore that counter.
         let n_included =
             if network.former().is_empty() { 0 } else { count("under_removed_secrets") };
         let is_joining = n_included == 0 && count("joining") > 0;
-        // A listing merges the tables of all accepted secrets.
+        // Peers under other secrets are missing only if the client accepts no other secret.
+        // Otherwise its listing merges the tables of all accepted secrets.
         let omits_peers =
             network.accepted().is_empty() && count("under_other_secrets") > n_included;
         let pending = match (is_joining, omits_peers) {
@@ -187,24 +196,25 @@ impl Serialize for Verdict {
     }
 }
 
-/// Decides whether to repeat a query, which this machine's node may refuse while it changes its secret.
+/// The retry policy for queries that this machine's node may refuse while it changes its secret.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct SecretSwitch {
-    /// The last secret that was refused, and since when.
+    /// The tag of the last secret that was refused, and the time of its first refusal.
     refused: Option<(NetworkTag, Instant)>,
 }
 
 impl SecretSwitch {
-    /// Returns whether a repetition may give a complete list, and pauses if so. `secret` is the one
-    /// that was used, if the next query will read it from the node's data directory again.
+    /// Returns whether a retry may yield a complete list, and sleeps briefly if so. `secret` is the
+    /// tag of the secret that the query used. Pass it only if the retry will read the secret from
+    /// the node's data directory again.
     pub async fn retries(&mut self, verdict: &Verdict, secret: Option<NetworkTag>) -> bool {
         let may_help = match (verdict, secret) {
             (Verdict::Failed(error) | Verdict::Truncated(error), Some(secret)) => {
                 self.refused.take_if(|(refused, _)| *refused != secret);
                 let (_, since) = self.refused.get_or_insert((secret, Instant::now()));
                 matches!(error.kind, FailKind::NotMember | FailKind::Refused | FailKind::Lost)
-                    && since.elapsed() < SWITCH_TIME
+                    && since.elapsed() < SECRET_SWITCH_TIMEOUT
             }
             _ => verdict.is_joining(),
         };
@@ -226,7 +236,7 @@ pub struct StartNode {
 }
 
 impl StartNode {
-    /// Connects to `node`, and requests its standing. The verdict has any error.
+    /// Connects to `node`, and requests its standing. An error is stored in the verdict.
     pub async fn query(client: &Client, node: EndpointAddr) -> Self {
         let ((verdict, table_size), session) = match client.connect(node).await {
             Ok(session) => (request_verdict(client, &session).await, Some(session)),
@@ -235,9 +245,10 @@ impl StartNode {
         Self { client: client.clone(), session, verdict, table_size }
     }
 
-    /// Like [`Self::query`], but an absent node costs little of the `timeout` of a crawl.
+    /// Like [`Self::query`], but with a short timeout, so that an unreachable node uses up only a
+    /// small part of a crawl's `timeout`.
     pub async fn query_briefly(client: &Client, node: EndpointAddr, timeout: Duration) -> Self {
-        Self::query(&client.clone().with_timeout(BRIEF_TIMEOUT.min(timeout / 4)), node).await
+        Self::query(&client.clone().with_timeout(PRE_CRAWL_TIMEOUT.min(timeout / 4)), node).await
     }
 
     /// Waits for at most `time` while the node's table is filling. Cancel safe.
@@ -249,7 +260,7 @@ impl StartNode {
         {
             sleep(POLL_INTERVAL).await;
             match request_verdict(&self.client, session).await {
-                // A node is at its busiest while it fills its table.
+                // Keep waiting after a timeout: a node is at its busiest while it fills its table.
                 (Verdict::Failed(error), _) if error.kind == FailKind::Timeout => {}
                 judged => (self.verdict, self.table_size) = judged,
             }
@@ -266,8 +277,9 @@ impl StartNode {
         self.session.as_ref().filter(|_| !matches!(self.verdict, Verdict::Failed(_)))
     }
 
-    /// Returns the verdict on a list that was read since the last request. If this request fails,
-    /// the node may have served the list while it was leaving the network of the client's secret.
+    /// Requests the node's status again, and returns the verdict on a list that was read since the
+    /// previous request. If this request fails, the list is unreliable: the node may have served it
+    /// while it was leaving the network of the client's secret.
     pub async fn confirm(&self) -> Verdict {
         let Some(session) = self.session().filter(|_| self.verdict.is_complete()) else {
             return self.verdict();

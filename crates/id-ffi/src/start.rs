@@ -98,7 +98,7 @@ impl Plan {
         })
     }
 
-    /// Warns of the defaults that a program with a secret would not expect.
+    /// Warns about default settings that a program with a secret would not expect.
     fn warn_of_defaults(&self) {
         if !matches!(&self.entry, Entry::Named(network) if network.is_private()) {
             return;

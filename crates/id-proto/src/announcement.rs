@@ -44,7 +44,7 @@ pub struct PeerAnnouncement {
     /// The creation time by the author's clock, in Unix seconds.
     pub timestamp_secs: u64,
     /// The sequence number, strictly increasing for each author, even across restarts and clock
-    /// steps. A run begins near its start time in Unix milliseconds.
+    /// steps. After each start of the node, it begins near the start time in Unix milliseconds.
     pub seq: u64,
     /// The tag of the author's network.
     pub network_tag: NetworkTag,
@@ -126,9 +126,9 @@ impl SignedAnnouncement {
     /// Signs an announcement that carries `tags` and advertises refutation of
     /// [suspicions](crate::Suspicion).
     ///
-    /// These extensions are items of the address list, and count towards [`MAX_ADDRS`]. Unless the
-    /// tags [are inline](Tags::is_inline), the announcement signs their digest and a few short
-    /// ones, and has their [set](Self::tag_set) attached.
+    /// These extensions are items of the address list, and count towards [`MAX_ADDRS`]. If the tags
+    /// are too large to be [inline](Tags::is_inline), the announcement contains only their digest
+    /// and a few short tags. The full [set](Self::tag_set) is then attached to the result.
     pub fn sign_tagged(
         announcement: PeerAnnouncement,
         tags: &Tags,
@@ -151,8 +151,9 @@ impl SignedAnnouncement {
     /// Signs like [`Self::sign_with_keyring`], and announces a `failure_timeout` within
     /// [`FAILURE_TIMEOUTS`].
     ///
-    /// Releases up to ec6c41b know only the default. A longer timeout therefore hides from them
-    /// that the author refutes suspicions, and they remove it only when it is stale.
+    /// Releases up to ec6c41b assume the default timeout for every peer. With a longer timeout, the
+    /// announcement therefore omits the capability bit for refuting suspicions, so that those
+    /// releases remove the author only when its announcement is stale.
     pub fn sign_with_timeout(
         announcement: PeerAnnouncement,
         tags: &Tags,
@@ -163,8 +164,9 @@ impl SignedAnnouncement {
         Self::sign_with_watchers(announcement, tags, keyring, failure_timeout, None, key)
     }
 
-    /// Signs like [`Self::sign_with_timeout`], and names the author's `watchers`. An author that
-    /// names them must keep them current, and respond to recalls.
+    /// Signs like [`Self::sign_with_timeout`], and names the author's `watchers`: the neighbours
+    /// that would notice its failure. An author that names watchers must keep them current. It must
+    /// also respond to recalls, which are requests for a new announcement.
     pub fn sign_with_watchers(
         announcement: PeerAnnouncement,
         tags: &Tags,
@@ -194,8 +196,9 @@ impl SignedAnnouncement {
         Ok(signed)
     }
 
-    /// Returns the version of the author's [`Keyring`](crate::Keyring), if it has one. That is
-    /// [`Keyring::UNSAVED`](crate::Keyring::UNSAVED) while a restart would lose this network's secret.
+    /// Returns the version of the author's [`Keyring`](crate::Keyring), if it has one. The version
+    /// is [`Keyring::UNSAVED`](crate::Keyring::UNSAVED) while the author has not saved this
+    /// network's secret, and would lose it in a restart.
     pub fn keyring(&self) -> Option<u64> {
         self.items().into_iter().find_map(wire::decode_keyring)
     }
@@ -210,7 +213,7 @@ impl SignedAnnouncement {
         self.items().into_iter().any(refutes)
     }
 
-    /// Returns the author's watchers, or `None` if its release names none.
+    /// Returns the author's watchers, or `None` if its release does not announce watchers.
     pub fn watchers(&self) -> Option<Watchers> {
         self.items()
             .into_iter()
@@ -245,7 +248,8 @@ impl DecodeWithKey for PeerAnnouncement {
         // Unusable addresses are skipped here, but remain in the signed bytes.
         let addrs = v1.addrs.iter().filter_map(|addr| wire::decode_addr(addr).transpose());
         let mut addrs = addrs.collect::<Result<Vec<_>, _>>()?;
-        // Tables hold many of these. Shrinking in place would leave a gap in the heap behind each.
+        // Tables hold many announcements, so move the addresses into an allocation of the exact
+        // size. Shrinking in place would leave a gap in the heap after each one.
         let mut exact = Vec::with_capacity(addrs.len());
         exact.append(&mut addrs);
         let (node_id, key) = decode_author(&v1.node_id)?;

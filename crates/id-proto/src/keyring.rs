@@ -59,13 +59,13 @@ pub struct Keyring {
     pub excluded: BTreeSet<PublicKey>,
     /// The nodes that may fetch new secrets by proving an old one.
     pub members: BTreeSet<PublicKey>,
-    /// The number of oldest secrets that are compromised. A caller that proves only one of these
-    /// receives the keyring only if it is in `members`.
+    /// The number of compromised secrets, counted from the oldest. A caller that proves only one of
+    /// these receives the keyring only if it is in `members`.
     pub n_stolen: usize,
 }
 
 impl Keyring {
-    /// The version that a node announces under a secret which it has not saved yet.
+    /// The version that a node announces in a network whose secret it has not saved to disk yet.
     pub const UNSAVED: u64 = 0;
 
     /// Derives the network of each secret, in order.
@@ -126,7 +126,7 @@ impl Keyring {
     fn invalid_field(&self) -> Option<&'static str> {
         let fits = |text: &str| (1..=MAX_TOPIC_LEN).contains(&text.len());
         let n_used = self.secrets.iter().filter(|it| it.state == SecretState::Used).count();
-        let are_secrets = self.secrets.iter().all(|it| fits(&it.secret));
+        let have_valid_lengths = self.secrets.iter().all(|it| fits(&it.secret));
         let are_all_different = (1..self.secrets.len()).all(|n| {
             !self.secrets[..n].iter().any(|earlier| earlier.secret == self.secrets[n].secret)
         });
@@ -136,9 +136,11 @@ impl Keyring {
         if !fits(&self.topic) {
             return Some("topic");
         }
-        let are_right =
-            self.secrets.len() <= MAX_SECRETS && n_used == 1 && are_secrets && are_all_different;
-        if !are_right {
+        let are_valid = self.secrets.len() <= MAX_SECRETS
+            && n_used == 1
+            && have_valid_lengths
+            && are_all_different;
+        if !are_valid {
             return Some("secrets");
         }
         (self.n_stolen > self.secrets.len()).then_some("stolen")

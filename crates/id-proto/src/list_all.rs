@@ -8,7 +8,7 @@ use crate::{
     wire,
 };
 
-/// A request for the peer table, with the peers that have not yet followed a change of the secret.
+/// A request for the peer table, including the peers that still use a removed secret.
 ///
 /// Their announcements carry the tag of a removed secret, so the caller names the tags that it
 /// accepts. A request with more than [`MAX_FORMER_TAGS`] does not decode.

@@ -104,7 +104,8 @@ impl Network {
     }
 
     /// Adds the tags of earlier secrets, which old tickets and the announcements of departed peers
-    /// still carry. Pass the oldest first; they count as older than the known ones.
+    /// still carry. Pass the oldest first. They are inserted before the former tags that are
+    /// already known.
     pub fn formerly(mut self, tags: impl IntoIterator<Item = NetworkTag>) -> Self {
         let known = self.tags();
         let more = tags.into_iter().filter(|tag| !known.contains(tag));

@@ -19,7 +19,8 @@ pub struct PathsRequest {
     pub proof: Option<MembershipProof>,
 }
 
-/// The address of the server's last direct connection with a peer, which need not announce it.
+/// The address of the server's last direct connection with a peer. It may be absent from the peer's
+/// announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerPath {
     /// The peer.
@@ -52,7 +53,8 @@ pub struct RoutesRequest {
 }
 
 impl RoutesRequest {
-    /// Creates a request for all known routes, or for that of a new request to the peer `ping`.
+    /// Creates a request for all known routes. If `ping` is set, the server instead sends a request
+    /// to that peer, and returns only the route which that request took.
     pub fn new(proof: Option<MembershipProof>, ping: Option<PublicKey>) -> Self {
         Self { proof, ping: ping.map(|it| *it.as_bytes()) }
     }

@@ -1,7 +1,7 @@
 //! The roster of a private network: signed records that admit and revoke members.
 //!
-//! This module encodes and verifies single records. Whether a record counts depends on the others,
-//! and is decided by the node (docs/internals/protocol.md, Roster).
+//! This module encodes and verifies single records. Whether a record takes effect depends on the
+//! other records, and is decided by the node (docs/internals/protocol.md, Roster).
 
 mod change;
 mod invitation;

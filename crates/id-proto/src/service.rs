@@ -126,7 +126,7 @@ service! {
         /// Changes the roster. Requires read access to the node's data directory. The response is
         /// that of `Sync`, without records.
         ChangeRoster(ChangeRosterRequest) => mpsc,
-        /// Requests tags that announcements sign by digest, in pages of
+        /// Requests the full tags of announcements that contain only a digest of them, in pages of
         /// [`TagSet`](crate::TagSet)s.
         Tags(TagsRequest) => mpsc,
         /// Requests summaries and entries of parts of the peer table, in pages.
@@ -137,8 +137,8 @@ service! {
         /// Requests the kind and round-trip time of the server's paths, in pages of
         /// [`PeerRoute`](crate::PeerRoute)s. Only for callers on the server's machine.
         Routes(RoutesRequest) => mpsc,
-        /// Requests the peer table like `ListPeers`, with the peers that the server lists only under
-        /// the removed secrets that the request names.
+        /// Requests the peer table like `ListPeers`. The response also includes the peers that the
+        /// server lists only under a removed secret, if the request has that secret's tag.
         ListAllPeers(ListAllPeersRequest) => mpsc,
     }
 }
@@ -312,8 +312,9 @@ pub struct SyncRequest {
     pub more_proofs: Vec<MembershipProof>,
     /// The caller's state.
     pub summary: Summary,
-    /// The digests of the caller's records. Without them the request is a notice: the server sends
-    /// only its header, and requests the difference from the caller.
+    /// The digests of the caller's records. If `None`, the request only notifies the server of the
+    /// caller's state: the server responds with just its header, and then requests what it lacks
+    /// from the caller.
     pub buckets: Option<BucketDigests>,
 }
 

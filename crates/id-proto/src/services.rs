@@ -13,16 +13,20 @@ use serde::{Deserialize, Serialize};
 use crate::PeerState;
 
 const TAG_PREFIX: &str = "svc.";
-/// The port tag's value for a backend at an address of its own. Earlier releases ignore such a
-/// service, instead of directing DNS clients to the member.
+/// The value of the port tag if the backend has its own address, instead of a port on the member's
+/// machine. Earlier releases cannot parse it and ignore the service, so they do not direct DNS
+/// clients to the member's address.
 const NO_PORT: &str = "none";
-/// Maximum length of a service's name. Origin: a DNS label, less the underscore of an SRV name.
+/// Maximum length of a service's name. Origin: a DNS label has up to 63 bytes, and an SRV name
+/// needs one of them for its leading underscore.
 const MAX_NAME_LEN: usize = 62;
-/// Hex digits of an id in the tables of `id-cli`.
+/// Number of hex digits to which the tables of `id-cli` shorten a node id.
 const SHORT_ID_LEN: usize = 10;
-/// Most hex digits that may be a name. Origin: a container's default host name.
+/// Maximum length of a member's name that consists only of hex digits. Origin: a container's
+/// default host name has 12 hex digits.
 const MAX_HEX_NAME_LEN: usize = 12;
-/// Hex digits in a row that are no part of a name. Origin: more than a machine id has.
+/// Maximum number of consecutive hex digits within a member's name. Origin: a machine id has 32, so
+/// a longer run is taken for a part of a node id.
 const MAX_HEX_RUN: usize = 32;
 
 /// An invalid [`ServiceName`] or [`Principal`].
@@ -35,7 +39,8 @@ pub enum NameError {
     /// The name is empty.
     #[error("expected a member's name, a node id, or @ and an invitation's name")]
     Principal,
-    /// The text is a part of a node id, or contains one. Any member could take it as its name.
+    /// The text is a part of a node id, or contains one. It is not treated as a name, because any
+    /// member could choose that name for itself.
     #[error(
         "this looks like an incomplete node id: give the member's name, or its whole id from \
          `id-cli members --json`"
@@ -126,8 +131,8 @@ impl Offer {
         [(health, self.health.as_str().to_owned()), (port, number)]
     }
 
-    /// Returns the offer of `name`, where `tag` looks up a node's tags. An unknown state counts as
-    /// failing.
+    /// Returns a node's offer of the service `name`, using `tag` to look up the node's tags. An
+    /// unknown health value is treated as failing.
     pub fn find<'a>(name: &ServiceName, tag: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let [health, port] = keys(name);
         let state = tag(&health)?;
@@ -160,7 +165,7 @@ fn keys(name: &ServiceName) -> [String; 2] {
     [format!("{TAG_PREFIX}{name}"), format!("{TAG_PREFIX}{name}.port")]
 }
 
-/// A member or a group of members, identified by a key or by a name that the roster vouches for.
+/// A member or a group of members, identified by a key or by a name that is recorded in the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Principal {
@@ -206,8 +211,8 @@ impl fmt::Display for Principal {
     }
 }
 
-/// Returns whether `text` is evidently meant as a node id. An id's prefix identifies no node safely,
-/// since a key with that prefix can be searched for.
+/// Returns whether `text` is evidently meant as a node id. A prefix of an id cannot identify a node
+/// securely, because an attacker can generate keys until one has that prefix.
 fn is_partial_id(text: &str) -> bool {
     let is_hex = |c: char| c.is_ascii_hexdigit();
     let bare = text.trim_matches(|c: char| !c.is_alphanumeric());

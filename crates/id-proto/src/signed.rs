@@ -57,7 +57,8 @@ pub(crate) mod sealed {
 
 pub(crate) const SIGNATURE_LEN: usize = Signature::LENGTH;
 
-/// A statement and the bytes that it was decoded from. One pointer to both keeps table entries small.
+/// A statement and the bytes that it was decoded from. They share one `Arc`, which keeps table
+/// entries small.
 struct Decoded<T> {
     statement: T,
     bytes: Box<[u8]>,

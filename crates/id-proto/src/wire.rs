@@ -90,7 +90,7 @@ impl<'a> Gossip<'a> {
     }
 }
 
-/// The prefix that all statement bodies share.
+/// The prefix that all statement bodies share: the variant number and the author's id.
 #[derive(Deserialize)]
 pub(crate) enum Head {
     V1([u8; 32]),
@@ -110,7 +110,8 @@ enum Addr<'a> {
     Keyring(u64),
     /// Extension: the author's failure timeout, in milliseconds.
     FailureTimeout(u32),
-    /// Extension: the digest of the author's tags, of which `Tags` then has only some.
+    /// Extension: the digest of all of the author's tags. If it is present, the `Tags` items
+    /// contain only some of them.
     TagDigest([u8; 16]),
 }
 

@@ -260,7 +260,8 @@ proptest! {
         let mut reader = SyncReader::default();
         let _ = (reader.push(&vectors::SYNC_HEADER.bytes()), reader.push(&bytes));
         if let Ok(RpcResponse::Peers(page)) = RpcResponse::decode(&bytes) {
-            // A page holds no more items than bytes, whatever its lengths claim.
+            // The number of items is bounded by the page's size, whatever its length prefixes
+            // claim.
             prop_assert!(page.items().count() <= bytes.len());
             page.items().flatten().for_each(|item| drop(PeerEntry::decode(item)));
         }
@@ -322,7 +323,8 @@ proptest! {
             let took = page.push(&vec![0; len]);
             let grown = before + if len < 128 { 1 } else { 2 } + len;
             prop_assert!(page_len(&page) <= MAX_RESPONSE_LEN);
-            // The length of the items grows by up to two bytes on the way from empty to full.
+            // The varint that holds the items' total length grows by up to two bytes as the page
+            // fills.
             prop_assert!(took || grown + 2 > MAX_RESPONSE_LEN);
         }
     }
@@ -653,7 +655,8 @@ fn signing_requires_authors_key() {
     assert_eq!(Signed::sign(statement, &secret(1)), Err(SignError::NotTheAuthor));
 }
 
-/// With the first of these points as key, a lenient verifier accepts these signatures for any body.
+/// If the key is the first of the small-order points, a lenient verifier accepts these signatures
+/// for any body.
 #[test]
 fn small_order_keys_and_nonces_are_rejected() {
     let base_point = "5866666666666666666666666666666666666666666666666666666666666666";
@@ -1164,7 +1167,8 @@ fn longest_interval_does_not_overflow() {
 
 // ---- Helpers ----
 
-/// A version 1 body, without its variant number, that may violate the encoder's bounds.
+/// A version 1 announcement body that may violate the encoder's bounds. `version` takes the place
+/// of the variant number.
 #[derive(Serialize)]
 struct Body {
     version: u8,

@@ -1,5 +1,5 @@
-//! Data that accompanies a document. Its structs are exhaustive and public, so they cannot gain
-//! fields.
+//! Additional data that is rendered with a document. The document's own structs are public and
+//! exhaustive, so adding fields to them would be a breaking change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,13 +37,13 @@ pub struct Extras {
     pub(crate) unlisted: BTreeSet<String>,
     /// The standing of the source, if its list cannot be trusted.
     pub(crate) standing: Option<&'static str>,
-    /// The number of peers that a filter has kept, unless it has kept all.
+    /// The number of peers that matched a filter, or `None` if no peer was filtered out.
     pub(crate) n_selected: Option<usize>,
     /// The addresses that replace [`Peer::shown_address`], by node id.
     pub(crate) ips: BTreeMap<String, IpAddr>,
     /// The private addresses that several peers announce.
     pub(crate) shared_ips: BTreeSet<IpAddr>,
-    /// The addresses that lead to the peers themselves, by node id.
+    /// The addresses that are known to reach the peer itself rather than its router, by node id.
     pub(crate) direct_ips: BTreeMap<String, IpAddr>,
 }
 
@@ -63,7 +63,7 @@ impl Extras {
         Self { tags: Some(tags), ..Self::default() }
     }
 
-    /// Marks `document` as incomplete, unless the `verdict` on its list is that it is complete.
+    /// Marks `document` as incomplete, unless `verdict` is complete.
     pub fn apply_verdict(&mut self, document: &mut Document, verdict: &Verdict) {
         document.crawl.complete &= verdict.is_complete();
         if let Some(standing) = verdict.standing() {
@@ -99,9 +99,10 @@ impl Extras {
         self.tags.as_ref().is_some_and(|tags| tags.incomplete.contains(&peer.node_id))
     }
 
-    /// Returns a peer's tags for a table cell: like [`Self::tags_text`], but without those of its
-    /// services and of a hub. Large tags are reduced to the shortest ones and a count, and incomplete
-    /// ones end in `…`.
+    /// Returns a peer's tags for a table cell. This is like [`Self::tags_text`], but omits the tags
+    /// that announce services or a hub. If the text is too long, only the shortest tags are shown,
+    /// followed by the number of omitted ones. If the peer's tags are incomplete, the text ends in
+    /// `…`.
     pub fn tags_summary(&self, peer: &Peer) -> Option<String> {
         match (self.tags_of(peer).and_then(tags_summary), self.lacks_tags(peer)) {
             (summary, false) => summary,
@@ -110,7 +111,8 @@ impl Extras {
         }
     }
 
-    /// Returns a peer's tags as `key=value,…`, without [`PORT_TAG`]; `None` if no tag remains.
+    /// Returns a peer's tags as `key=value,…`, without [`PORT_TAG`] and `IP_TAG`. Returns `None` if
+    /// no tag remains.
     pub fn tags_text(&self, peer: &Peer) -> Option<String> {
         tags_text(self.tags_of(peer)?)
     }
@@ -118,23 +120,24 @@ impl Extras {
     /// Returns whether the peer's tags match all `filters`. A peer without a verified announcement
     /// matches no filter.
     pub fn matches(&self, peer: &Peer, filters: &[TagFilter]) -> bool {
-        let tags = self.tags_of(peer).unwrap_or(&NONE);
+        let tags = self.tags_of(peer).unwrap_or(&NO_TAGS);
         filters.is_empty()
             || peer.verified && services::matches(tags, self.host_state(peer), filters)
     }
 
-    /// Returns whether any peer has a tag other than [`PORT_TAG`].
+    /// Returns whether any peer has incomplete tags, or a tag other than [`PORT_TAG`] and `IP_TAG`.
     pub fn has_tags(&self) -> bool {
         self.tags.as_ref().is_some_and(|tags| {
             !tags.incomplete.is_empty()
-                || tags.by_peer.values().any(|tags| shown(tags).next().is_some())
+                || tags.by_peer.values().any(|tags| displayed_tags(tags).next().is_some())
         })
     }
 
     /// Returns the JSON `summary` object of `document`.
     pub fn counts<'a>(&self, document: &'a Document) -> Counts<'a> {
         let reach = self.reach.unwrap_or_else(|| {
-            // A node may hear peers that a crawl cannot dial, as when their hub is down.
+            // A node may receive announcements from peers that the crawl cannot dial, for example
+            // when their hub is down. Such a node is not isolated.
             let is_heard = |peer: &Peer| peer.depth != Some(0) && self.is_present(peer);
             let reach = document.reach();
             Reach { isolated: reach.isolated && !document.peers.iter().any(is_heard), ..reach }
@@ -152,7 +155,7 @@ impl Extras {
         let tags =
             self.tags.as_ref().map(|tags| match (tags.by_peer.get(&peer.node_id), peer.verified) {
                 (Some(tags), _) => Some(tags),
-                (None, true) => Some(&NONE),
+                (None, true) => Some(&NO_TAGS),
                 (None, false) => None,
             });
         Tagged {
@@ -183,12 +186,13 @@ pub const IP_TAG: &str = "http-ip";
 
 /// Formats the tags other than [`PORT_TAG`] and [`IP_TAG`] as `key=value,…`, if there are any.
 pub(crate) fn tags_text(tags: &BTreeMap<String, String>) -> Option<String> {
-    let tags: Vec<_> = shown(tags).collect();
+    let tags: Vec<_> = displayed_tags(tags).collect();
     (!tags.is_empty()).then(|| tags.join(","))
 }
 
-/// Formats like [`tags_text`] if that is no longer than inline tags. Otherwise formats the shortest
-/// tags up to [`SUMMARY_LEN`], and counts the others. Omits the tags that tables show as marks.
+/// Formats the tags like [`tags_text`], but without those of services and hubs, which tables show
+/// as marks instead. If the text exceeds `MAX_INLINE_TAGS_LEN`, keeps only the shortest tags that
+/// fit into [`SUMMARY_LEN`], and appends the number of omitted ones.
 pub(crate) fn tags_summary(tags: &BTreeMap<String, String>) -> Option<String> {
     let (offers, mut tags) = (services::offers(tags, PeerState::Here), tags.clone());
     tags.retain(|key, _| key != hub::TAG && !is_offer_tag(key, &offers));
@@ -196,7 +200,7 @@ pub(crate) fn tags_summary(tags: &BTreeMap<String, String>) -> Option<String> {
     if text.len() <= MAX_INLINE_TAGS_LEN {
         return Some(text);
     }
-    let mut tags: Vec<_> = shown(&tags).enumerate().collect();
+    let mut tags: Vec<_> = displayed_tags(&tags).enumerate().collect();
     let (n_tags, mut len) = (tags.len(), 0);
     tags.sort_by_key(|(_, tag)| tag.len());
     tags.retain(|(_, tag)| {
@@ -208,16 +212,16 @@ pub(crate) fn tags_summary(tags: &BTreeMap<String, String>) -> Option<String> {
     Some(format!("{} (+{})", kept.join(","), n_tags - kept.len()).trim_start().to_owned())
 }
 
-/// Maximum length of the tags in a summary. Origin: half of a wide terminal.
+/// Maximum length of the tags in a summary. Origin: this is half the width of a wide terminal.
 const SUMMARY_LEN: usize = 60;
 
 /// Returns `key=value` for the tags other than [`PORT_TAG`] and [`IP_TAG`].
-fn shown(tags: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+fn displayed_tags(tags: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
     let tags = tags.iter().filter(|(key, _)| *key != PORT_TAG && *key != IP_TAG);
     tags.map(|(key, value)| format!("{key}={value}"))
 }
 
-static NONE: BTreeMap<String, String> = BTreeMap::new();
+static NO_TAGS: BTreeMap<String, String> = BTreeMap::new();
 
 /// Tags by node id. Peers without tags are absent.
 #[derive(Debug, Clone, Default)]
@@ -247,7 +251,7 @@ pub(crate) struct Tagged<'a> {
     #[serde(flatten)]
     peer: &'a Peer,
     ip: Option<IpAddr>,
-    /// `null` if no address is known to lead to the peer itself.
+    /// `null` if no address is known to reach the peer itself rather than its router.
     #[serde(skip_serializing_if = "Option::is_none")]
     direct_ip: Option<Option<IpAddr>>,
     /// `null` without a verified announcement.

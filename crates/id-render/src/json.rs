@@ -23,7 +23,7 @@ pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -
     let edges = document.edges_json();
     let is_wanted = edges.is_some();
     let Document { header, crawl, peers, .. } = document;
-    let whole = Whole {
+    let whole = FullDocument {
         header,
         crawl,
         summary: extras.counts(document),
@@ -52,7 +52,7 @@ impl Serialize for Peers<'_> {
 
 /// The document with its optional sections.
 #[derive(Serialize)]
-struct Whole<'a> {
+struct FullDocument<'a> {
     #[serde(flatten)]
     header: &'a Header,
     crawl: &'a Crawl,

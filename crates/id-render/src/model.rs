@@ -11,7 +11,7 @@ use std::{
 use id_client::{
     CrawlReport, CrawledPeer, Depth, FailStage, Graph, Limits, PeerStatus, Route, StopReason,
     id_proto::{
-        Network, PeerEntry, SignedAnnouncement, Source as Knowledge,
+        Network, PeerEntry, SignedAnnouncement, Source as EntrySource,
         iroh_base::{PublicKey, TransportAddr},
     },
 };
@@ -92,9 +92,9 @@ pub struct Crawl {
     pub source: SourceKind,
     /// The depth limit: `-1` if unlimited, `None` for gossip.
     pub depth: Option<i64>,
-    /// Whether the crawl was not stopped early, and its first node could vouch for its list.
+    /// Whether the crawl ran to its end, and its start node reported a complete list.
     pub complete: bool,
-    /// The reason for stopping early; `None` if complete.
+    /// The reason for stopping early, if any.
     pub stopped_by: Option<&'static str>,
     /// The duration, in milliseconds.
     pub duration_ms: u64,
@@ -290,7 +290,8 @@ impl Document {
             source: SourceKind::Rpc,
             depth: Some(depth_number(report.limits.max_depth)),
             complete: report.is_complete(),
-            // In documents, only a limit or an interrupt stops a crawl.
+            // `Incomplete` is not reported as a stop reason: documents list only limits and
+            // interrupts there.
             stopped_by: report
                 .stopped_by
                 .filter(|it| *it != StopReason::Incomplete)
@@ -314,7 +315,7 @@ impl Document {
         };
         let mut peers: Vec<Peer> = heard.entries.iter().map(Peer::heard).collect();
         peers.sort_by(|a, b| a.node_id.cmp(&b.node_id));
-        let graph = (heard.limits.max_edges > 0).then(|| told(&peers));
+        let graph = (heard.limits.max_edges > 0).then(|| introducer_graph(&peers));
         Self::new(header, crawl, peers, graph)
     }
 
@@ -402,7 +403,7 @@ impl Serialize for Edges<'_> {
 }
 
 /// Returns an edge from each introducer to the peer it introduced, if both are in `peers`.
-fn told(peers: &[Peer]) -> Graph {
+fn introducer_graph(peers: &[Peer]) -> Graph {
     let positions: BTreeMap<&str, u32> =
         peers.iter().map(|peer| peer.node_id.as_str()).zip(0..).collect();
     let edges = (0..).zip(peers).flat_map(|(to, peer)| {
@@ -497,8 +498,8 @@ impl Peer {
             age_secs: Some(thousandths(entry.age.as_secs_f64())),
             answered_dial_age_secs: entry.verified_age.map(|age| thousandths(age.as_secs_f64())),
             via: match entry.source {
-                Knowledge::Told(by) => vec![by.to_string()],
-                Knowledge::Own | Knowledge::Gossip => Vec::new(),
+                EntrySource::Told(by) => vec![by.to_string()],
+                EntrySource::Own | EntrySource::Gossip => Vec::new(),
             },
             ..Self::announced(&entry.announcement)
         }

@@ -56,12 +56,17 @@ impl Document {
 }
 
 impl Extras {
-    /// Chooses each peer's IP address: that of the crawl's connection, else that in `paths`, else the
-    /// announced one that the fewest peers share. Many have docker0's, for example.
+    /// Chooses the IP address to display for each peer: the address of the crawl's connection, else
+    /// the one in `paths`, else the announced address that the fewest peers share. For example,
+    /// many peers announce the same docker0 address.
     ///
-    /// A race decides which of several paths a connection uses. Its address therefore yields to an
-    /// IPv4 address that only this peer announces, and to one that the peer announces earlier, as it
-    /// does an advertised one, if that is public or on a network of the start node.
+    /// If a peer has several paths, a race decides which one a connection uses. To keep the choice
+    /// stable, two kinds of address take precedence over the connection's, provided that only this
+    /// peer announces them:
+    ///
+    /// - An IPv4 address, if the connection uses IPv6.
+    /// - An address that comes earlier in the announcement, as advertised addresses do, if it is
+    ///   public or in a subnet of the start node.
     pub fn choose_ips(&mut self, document: &Document, paths: &BTreeMap<PublicKey, SocketAddr>) {
         let ip = |addr: &String| addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
         let paths: HashMap<_, _> =
@@ -88,7 +93,8 @@ impl Extras {
             let all = carried.chain(paths.get(&peer.node_id).copied()).chain(announced.clone());
             let is_usable = |ip: &IpAddr| !ip.is_loopback() && (ip.is_ipv4() || !has_ipv4);
             let Some(path) = all.into_iter().find(is_usable) else { continue };
-            // Addresses that a relay has observed follow it, and may be those of a NAT.
+            // Addresses that a relay has observed come after the relay's URL in the announcement,
+            // and may belong to a NAT.
             let before_relay = peer.addrs.iter().flatten().map_while(ip);
             let is_preferred = |ip: &IpAddr| match AddressPolicy::is_global(*ip) {
                 true => before_relay.clone().any(|it| it == *ip),
@@ -107,8 +113,9 @@ impl Extras {
         peer.verified && state.and_then(PeerState::from_name).is_some_and(PeerState::is_present)
     }
 
-    /// Returns the address that tables show for a peer. A private one that others announce too says
-    /// nothing about a relayed peer, which is at another site.
+    /// Returns the address that tables show for a peer. A relayed peer is shown as `by relay` if
+    /// other peers announce the same private address, because the peer is at another site and that
+    /// address does not identify it.
     pub fn address_of(&self, peer: &Peer) -> Option<String> {
         let is_relayed = peer.path == Some(PathKind::Relay.as_str());
         match self.ip_of(peer) {
@@ -117,7 +124,7 @@ impl Extras {
         }
     }
 
-    /// Returns the IP address that JSON has for a peer.
+    /// Returns the IP address that the JSON output shows for a peer.
     pub fn ip_of(&self, peer: &Peer) -> Option<IpAddr> {
         self.ips.get(&peer.node_id).copied().or_else(|| peer.shown_address()?.parse().ok())
     }
@@ -153,8 +160,8 @@ impl Peer {
         }
     }
 
-    /// Formats the time since the last sign of life. Neighbours watch a peer that is up all the
-    /// time, however old its announcement is.
+    /// Formats the time since the last sign of life. For a peer that is up, this is `now`
+    /// regardless of its announcement's age, because its neighbours monitor it continuously.
     pub fn seen(&self, extras: &Extras) -> String {
         let reported = extras.absence.as_ref().and_then(|it| it.seen_secs(&self.node_id));
         if self.is_up(extras) { "now".to_owned() } else { text::age(reported.or(self.age_secs)) }
@@ -166,8 +173,8 @@ impl Peer {
         address(self.carried().chain(self.addrs.iter().flatten()))
     }
 
-    /// Returns the addresses that carried the connection. A node on this machine responds on every
-    /// interface, so only its loopback address counts.
+    /// Returns the addresses that carried the connection. For a start node on this machine, which
+    /// responds on every interface, only loopback addresses are returned.
     fn carried(&self) -> impl Iterator<Item = &String> + Clone {
         let is_loopback =
             |addr: &String| addr.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
@@ -183,7 +190,7 @@ impl Peer {
 }
 
 impl GonePeer {
-    /// Returns the displayed status: `lost`, `left` or `out of reach`.
+    /// Returns the displayed status: `lost`, `left`, `out of reach` or `revoked`.
     pub fn presence(&self) -> String {
         self.state.replace('_', " ")
     }
@@ -191,7 +198,8 @@ impl GonePeer {
     /// Formats the time since the last sign of life.
     pub fn seen(&self, extras: &Extras) -> String {
         let reported = extras.absence.as_ref().and_then(|it| it.seen_secs(&self.node_id));
-        // Of a revoked peer, a node keeps only the time of the revocation.
+        // For a revoked peer, a node keeps the time of the revocation but not that of its last sign
+        // of life.
         let is_known = self.gone_secs.is_finite() && self.state != PeerState::Revoked.as_str();
         text::age(is_known.then(|| reported.unwrap_or(0.0).max(self.gone_secs)))
     }
@@ -224,7 +232,7 @@ fn address<'a>(addrs: impl Iterator<Item = &'a String> + Clone) -> Option<String
     elsewhere.or(by_relay).or_else(|| ips.clone().next().map(|ip| ip.to_string()))
 }
 
-/// Returns the /16 or /48 of an address, which [`AddressPolicy`] takes for one site.
+/// Returns the /16 or /48 prefix of an address, which [`AddressPolicy`] treats as one site.
 pub(crate) fn subnet(ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => ip.octets()[..2].to_vec(),

@@ -1,8 +1,9 @@
 //! Tab-separated values: `<node_id>\t<name>\t<blob_count>\t<last_seen>`, one line per peer, without
 //! a header.
 //!
-//! `last_seen` is the time of the peer's last sign of life, which for a live peer is that of the
-//! document. If no node has reported on the peer, it is the timestamp of its newest announcement.
+//! `last_seen` is the time of the peer's last sign of life. For a live peer, this is the time at
+//! which the document was generated. If no node has reported on the peer, it is the timestamp of
+//! the peer's newest announcement.
 
 use std::{
     io::{self, Write},
@@ -36,7 +37,8 @@ pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -
 
 /// Returns the time since the peer's last sign of life, if it is known.
 fn silent_secs(peer: &Peer, extras: &Extras) -> Option<f64> {
-    // A response without a dial comes from the journal of an earlier crawl.
+    // A response without a dial was replayed from the journal of an earlier crawl, so it does not
+    // show that the peer is alive now.
     if peer.status == Status::Answered && !peer.dialled.is_empty() {
         return Some(0.0);
     }

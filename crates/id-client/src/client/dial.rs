@@ -29,8 +29,8 @@ impl Client {
         self.session(connection.await, proof)
     }
 
-    /// Opens a connection for [`Session::join_roster`]. Fails with [`Busy`](crate::FailKind::Busy) if
-    /// `sponsor` has no time for another join now.
+    /// Opens a connection for [`Session::join_roster`]. Fails with [`Busy`](crate::FailKind::Busy)
+    /// if `sponsor` refuses the handshake because it is too busy to handle another join.
     #[doc(hidden)]
     pub async fn connect_to_join(
         &self,

@@ -1,4 +1,4 @@
-//! The request for a peer's table under the secret in use.
+//! The request for a peer's table under the client's current secret.
 
 use futures::{
     Stream, StreamExt,

@@ -22,33 +22,41 @@ pub(super) fn tables(first: Pages, others: Vec<Session>, max_entries: u32) -> Pa
     let others = others.into_iter().map(move |it| it.list_peers(max_entries).boxed());
     let mut tables = std::iter::once(first).chain(others).collect::<Vec<_>>();
     tables.reverse();
-    stream::unfold(Tables { tables, named: BTreeSet::new(), refused: None }, Tables::next).boxed()
+    stream::unfold(
+        Tables { tables, seen_authors: BTreeSet::new(), not_member_error: None },
+        Tables::next,
+    )
+    .boxed()
 }
 
 struct Tables {
     /// The remaining tables, in reverse order.
     tables: Vec<Pages>,
     /// The authors of the entries returned so far.
-    named: BTreeSet<[u8; 32]>,
+    seen_authors: BTreeSet<[u8; 32]>,
     /// The error to return if no table yields an entry.
-    refused: Option<AskError>,
+    not_member_error: Option<AskError>,
 }
 
 impl Tables {
     async fn next(mut self) -> Option<(Result<PeersPage, AskError>, Self)> {
         loop {
             let Some(table) = self.tables.last_mut() else {
-                let refused = self.refused.take().filter(|_| self.named.is_empty())?;
-                return Some((Err(refused), self));
+                let not_member_error =
+                    self.not_member_error.take().filter(|_| self.seen_authors.is_empty())?;
+                return Some((Err(not_member_error), self));
             };
             match table.next().await {
                 Some(Ok(page)) => return Some((Ok(self.without_known(&page)), self)),
                 Some(Err(error)) if error.kind == FailKind::NotMember => {
                     self.tables.pop();
-                    self.refused = Some(error);
+                    self.not_member_error = Some(error);
                 }
                 Some(Err(error)) => {
-                    return Some((Err(error), Self { tables: Vec::new(), refused: None, ..self }));
+                    return Some((
+                        Err(error),
+                        Self { tables: Vec::new(), not_member_error: None, ..self },
+                    ));
                 }
                 None => drop(self.tables.pop()),
             }
@@ -63,7 +71,7 @@ impl Tables {
             // The consumer handles malformed pages.
             let Ok(item) = item else { return page.clone() };
             let author = SealedEntry::decode(item).ok().and_then(|it| it.claimed_author());
-            if author.is_none_or(|author| self.named.insert(author)) {
+            if author.is_none_or(|author| self.seen_authors.insert(author)) {
                 let fits = rest.push(item);
                 debug_assert!(fits, "they were in one page before");
             }

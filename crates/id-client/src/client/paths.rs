@@ -26,8 +26,9 @@ impl Session {
         }
     }
 
-    /// Requests the remote node's routes to its peers. With `ping`, the node sends a request to that
-    /// listed peer, and returns only its route, or none if it does not respond.
+    /// Requests the remote node's routes to its peers. If `ping` names a peer in the node's table,
+    /// the node sends a request to that peer and returns only the route to it. The result is empty
+    /// if that peer does not respond.
     ///
     /// Fails unless the node runs on this machine, and supports protocol version 12.
     pub fn peer_routes(

@@ -27,10 +27,10 @@ use crate::{
     transport::Route,
 };
 
-/// Number of concurrent `Discover` requests. Origin: a guess; it hides the round trips, and a node
-/// serves 16.
+/// Number of concurrent `Discover` requests. Origin: a guess. It is enough to hide the round-trip
+/// latency, and a node serves up to 16 concurrent requests.
 const DISCOVER_CONCURRENCY: usize = 4;
-/// Delay before retrying a busy peer. Origin: protocol.md.
+/// Delay before retrying a busy peer. Origin: protocol.md tells clients to retry after a second.
 const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// An open connection to a peer, which can carry concurrent requests.
@@ -222,11 +222,12 @@ impl Session {
     }
 
     async fn submit(self, request: DiscoverRequest) -> Result<DiscoverReport, AskError> {
-        let n_handed = request.items().count() as u64;
+        let n_submitted = request.items().count() as u64;
         let deadline = Instant::now() + self.timeout;
         loop {
             let request = RpcRequest::Discover(request.clone());
-            let response = async { self.send_request(request).await?.discovered(n_handed).await };
+            let response =
+                async { self.send_request(request).await?.discovered(n_submitted).await };
             match self.with_deadline(response).await {
                 Err(AskError { kind: FailKind::Busy, .. })
                     if Instant::now() + BUSY_RETRY_DELAY < deadline =>

@@ -33,13 +33,15 @@ pub struct CrawlReport {
 impl CrawlReport {
     /// Returns whether the crawl ran to completion, and [got a response](Self::failure).
     ///
-    /// After a plain [`Crawler`](crate::Crawler), [`Verdict::of_crawl`](crate::Verdict::of_crawl)
-    /// tells whether the start nodes knew their network.
+    /// This does not check that the start nodes had complete tables. After running a
+    /// [`Crawler`](crate::Crawler) directly, check that with
+    /// [`Verdict::of_crawl`](crate::Verdict::of_crawl).
     pub fn is_complete(&self) -> bool {
         self.stopped_by.is_none() && self.failure().is_none()
     }
 
-    /// Returns a peer's error if none has responded, or if each response had only invalid entries.
+    /// Returns the error of the first failed peer if the whole crawl has failed, which means that
+    /// no peer has responded, or that every response contained only invalid entries.
     pub fn failure(&self) -> Option<AskError> {
         let mut first = None;
         for peer in &self.peers {
@@ -141,16 +143,17 @@ pub struct Alone {
 
 /// The minimum sample size for [`Alone::is_barren`].
 ///
-/// Origin: a node's budget of failed dials for one introducer; honest tables also contain a few
-/// dead peers.
+/// Origin: a node allows the same number of failed dials for the entries of one introducer. Even an
+/// honest table contains a few dead peers.
 pub const MIN_ASKED_ALONE: usize = 16;
-/// The threshold for [`Alone::is_barren`]: fewer than one response in this many. Origin: a guess; a
-/// hostile peer can list an accomplice.
+/// The threshold for [`Alone::is_barren`], which requires that fewer than one in this many peers
+/// respond. Origin: a guess. It is not zero responses, because a hostile peer can list one
+/// responsive accomplice among its fabricated entries.
 pub const MAX_ANSWERED_SHARE: usize = 16;
 
 impl Alone {
-    /// Returns whether nearly all failed: at least [`MIN_ASKED_ALONE`] were queried, and fewer than
-    /// one in [`MAX_ANSWERED_SHARE`] responded.
+    /// Returns whether nearly all of these peers failed: at least [`MIN_ASKED_ALONE`] were queried,
+    /// and fewer than one in [`MAX_ANSWERED_SHARE`] responded.
     ///
     /// Such peers may be fabricated, dead or unreachable from here; a crawl cannot tell which.
     pub fn is_barren(&self) -> bool {
@@ -170,8 +173,8 @@ impl CrawledPeer {
     }
 }
 
-/// The maximum length of [`CrawledPeer::via`]. Origin: bounds a full mesh of n nodes at 8n instead
-/// of n².
+/// The maximum length of [`CrawledPeer::via`]. Origin: if all n nodes list each other, the report
+/// then stores 8n ids instead of n².
 pub const MAX_VIA: usize = 8;
 
 /// The outcome of querying a peer.
@@ -214,7 +217,8 @@ impl From<Result<(), AskError>> for PeerStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// More than [`Limits::max_peers`] peers were found. The admitted ones were still queried.
+    /// More than [`Limits::max_peers`] peers were found. The peers within the limit were still
+    /// queried.
     MaxPeers,
     /// [`Limits::timeout`] elapsed. Requests in flight fail with [`FailKind::Timeout`].
     Timeout,

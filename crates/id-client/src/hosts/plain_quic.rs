@@ -1,5 +1,6 @@
-//! QUIC connections to a node from a temporary socket, for the things that an iroh endpoint
-//! cannot do: dial an unknown key or a single address, and call under another key than its own.
+//! QUIC connections to a node from a temporary socket. They can do three things that an iroh
+//! endpoint cannot: dial a node whose key is unknown, dial exactly one address, and authenticate
+//! with a key other than the endpoint's own.
 
 use std::{
     net::SocketAddr,
@@ -26,10 +27,12 @@ use crate::crypto_provider;
 
 /// The bytes before the seed in the PKCS #8 form of an Ed25519 key. Origin: RFC 8410, 10.3.
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-/// Maximum number of unread bytes per connection. Origin: a guess; all responses are short.
+/// Maximum number of unread bytes per connection. Origin: a guess. All responses on these
+/// connections are short.
 const RECEIVE_WINDOW: u32 = 64 * 1024;
 
-/// The additional ALPN of a handshake that only reads the key. A busy node refuses these first.
+/// The additional ALPN that marks a handshake which only reads the server's key. A busy node
+/// refuses such handshakes before others.
 pub const KEY_ALPN: &[u8] = b"id/key";
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -44,7 +47,7 @@ pub async fn responds_at(endpoint: &Endpoint, peer: PublicKey, addr: SocketAddr)
     }
 }
 
-/// A socket for connections to one address. It closes with the last of them.
+/// A socket for connections to one address. It closes when its last connection does.
 #[derive(Debug)]
 pub struct PlainQuic {
     socket: noq::Endpoint,
@@ -69,7 +72,7 @@ impl PlainQuic {
         Ok(verifier.presented.get().copied())
     }
 
-    /// Connects to the request service of `peer`, under `key`.
+    /// Connects to the RPC service of `peer`, and authenticates with `key`.
     pub fn connect(&self, key: &SecretKey, peer: PublicKey) -> Result<noq::Connecting, Error> {
         self.start(key, Arc::new(Verifier { expected: Some(peer), ..Verifier::default() }))
     }

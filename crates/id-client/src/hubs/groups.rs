@@ -1,4 +1,4 @@
-//! The hubs of each network that an endpoint is in, or queries.
+//! The hubs of an endpoint, in one group for each network that it has joined or queries.
 
 use std::{
     collections::BTreeMap,
@@ -14,23 +14,23 @@ use id_proto::{
 
 use super::{Hubs, State};
 
-/// The key of the group that the preset itself sets.
+/// The key of the group that belongs to the preset itself, which has no lease.
 const PRESET: u64 = 0;
 
 /// A function that returns whether a peer belongs to a network.
-type Members = Box<dyn Fn(&PublicKey) -> bool + Send + Sync>;
+type MemberFilter = Box<dyn Fn(&PublicKey) -> bool + Send + Sync>;
 
 #[derive(Default)]
 pub(super) struct Groups {
     all: BTreeMap<u64, Group>,
-    members: BTreeMap<u64, Members>,
-    /// The last value of the counter that gives keys, and orders changes.
-    clock: u64,
+    members: BTreeMap<u64, MemberFilter>,
+    /// A counter that provides the keys of new groups and the values of `Group::set_at`.
+    counter: u64,
 }
 
 #[derive(Debug)]
 struct Group {
-    /// The network whose secret the tokens prove.
+    /// The network from whose secret the login tokens for these hubs are derived.
     network: Network,
     hubs: Vec<Hub>,
     set_at: u64,
@@ -53,11 +53,15 @@ impl Hubs {
         distinct(self.lock().groups.all.values().flat_map(|it| it.hubs.clone()), usize::MAX)
     }
 
-    /// Returns a handle for the hubs of one more network, which the endpoint uses beside the others.
+    /// Returns a handle for the hubs of another network. The endpoint uses them in addition to the
+    /// hubs of its other networks.
     #[doc(hidden)]
     #[must_use]
     pub fn for_network(&self) -> Self {
-        let lease = Lease { key: self.lock().groups.tick(), state: Arc::downgrade(&self.state) };
+        let lease = Lease {
+            key: self.lock().groups.increment_counter(),
+            state: Arc::downgrade(&self.state),
+        };
         Self { state: self.state.clone(), lease: Some(Arc::new(lease)) }
     }
 
@@ -72,18 +76,19 @@ impl Hubs {
     pub fn set(&self, network: &Network, hubs: impl IntoIterator<Item = Hub>) {
         let (hubs, network) = (distinct(hubs, MAX_HUBS), network.clone());
         let groups = &mut self.lock().groups;
-        let group = Group { network, hubs, set_at: groups.tick(), is_released: false };
+        let group = Group { network, hubs, set_at: groups.increment_counter(), is_released: false };
         groups.all.retain(|_, it| !it.is_released);
         groups.all.insert(self.key(), group);
     }
 
-    /// Keeps the packets for this network's members from the hubs of other networks.
+    /// Sets the predicate that identifies this network's members. Packets for them are then not
+    /// sent through the hubs of other networks.
     #[doc(hidden)]
     pub fn set_members(&self, is_member: impl Fn(&PublicKey) -> bool + Send + Sync + 'static) {
         self.lock().groups.members.insert(self.key(), Box::new(is_member));
     }
 
-    /// Gives up this network's hubs, as dropping the last handle does.
+    /// Stops using this network's hubs. Dropping the last clone of the handle has the same effect.
     #[doc(hidden)]
     pub fn release(&self) {
         self.lock().groups.release(self.key());
@@ -98,8 +103,9 @@ impl Hubs {
         self.lock().groups.all.get(&self.key()).map(|it| it.network.clone())
     }
 
-    /// Returns the token by which the endpoint `me` proves a secret to `hub`. The newest setting
-    /// wins, so a new ticket replaces an outdated one.
+    /// Returns the token with which the endpoint `me` proves its membership to `hub`. If several
+    /// groups contain the hub, the most recently set one provides the secret, so that a new ticket
+    /// overrides an outdated one.
     pub(super) fn token(&self, hub: &PublicKey, me: &PublicKey) -> String {
         let groups = &self.lock().groups;
         let using = groups.all.values().filter(|it| it.hubs.iter().any(|it| it.id == *hub));
@@ -123,12 +129,13 @@ impl Hubs {
 }
 
 impl Groups {
-    fn tick(&mut self) -> u64 {
-        self.clock += 1;
-        self.clock
+    fn increment_counter(&mut self) -> u64 {
+        self.counter += 1;
+        self.counter
     }
 
-    /// The last group stays until another is set, for the connections that outlive their network.
+    /// Removes a group. The last remaining group is only marked as released, and stays until
+    /// another is set, because open connections may still use its hubs after the network was left.
     fn release(&mut self, key: u64) {
         self.members.remove(&key);
         match self.all.len() {

@@ -1,4 +1,5 @@
-//! The address lookup that locates every peer at the hubs, and the endpoint's relays that serve them.
+//! The address lookup service that resolves every peer to the hubs, and the relay configuration
+//! that the endpoint needs to reach them.
 
 use std::{
     fmt, ptr,
@@ -28,23 +29,26 @@ use super::{
 };
 use crate::clock::{Instant, sleep_until};
 
-/// How long iroh may take to connect to the multiplexer. Origin: its timeout for a relay connection.
+/// How long iroh may take to connect to the multiplexer. Origin: this equals iroh's own timeout for
+/// a relay connection.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The URL of every endpoint's multiplexer.
 static ALL_HUBS: LazyLock<RelayUrl> =
     LazyLock::new(|| format!("http://{ALL_HUBS_HOST}/").parse().expect("a valid URL"));
 
-/// The endpoints that have this lookup. iroh offers no way to ask an endpoint for its services.
-static BOUND: Mutex<Vec<Locator>> = Mutex::new(Vec::new());
+/// The locators of all endpoints that have this lookup service. A global list is needed because
+/// iroh offers no way to get an endpoint's services.
+static LOCATORS: Mutex<Vec<Locator>> = Mutex::new(Vec::new());
 
-/// Identifies an endpoint among others with the same key: its id, and its address in memory.
-type Mark = (PublicKey, usize);
+/// An endpoint's id and the memory address of its secret key. The address distinguishes endpoints
+/// that were bound with the same key.
+type EndpointInstance = (PublicKey, usize);
 
 #[derive(Debug)]
 pub(super) struct LookupBuilder {
     pub(super) hubs: Hubs,
-    /// The endpoint's relay map, from which iroh takes the tokens.
+    /// The endpoint's relay map, in which iroh looks up each relay's authentication token.
     pub(super) relays: RelayMap,
     pub(super) proxy: Option<Proxy>,
 }
@@ -54,12 +58,12 @@ pub(super) struct LookupBuilder {
 struct Locator {
     hubs: Hubs,
     relays: RelayMap,
-    mark: Mark,
+    instance: EndpointInstance,
     /// Without a multiplexer, iroh connects to the hubs itself.
     mux: Option<Arc<Mux>>,
 }
 
-/// Keeps its locator in [`BOUND`].
+/// The lookup service of one endpoint. Its locator stays in [`LOCATORS`] until it is dropped.
 #[derive(Debug)]
 struct Lookup {
     locator: Locator,
@@ -82,38 +86,39 @@ impl AddressLookupBuilder for LookupBuilder {
         let started = proxy.map(start).transpose();
         let started =
             started.map_err(|error| AddressLookupBuilderError::from_err("hubs", error))?;
-        // Without proof that iroh uses the proxy, it gets the hubs' own URLs. These work through any
-        // proxy, including this one.
+        // Use the multiplexer only if iroh is known to use its proxy. Otherwise iroh gets the hubs'
+        // own URLs, which work through any proxy, including this one.
         let mux = started.clone().filter(|_| is_proxy);
-        let locator = Locator { hubs, relays, mark: mark(endpoint), mux };
-        bound().push(locator.clone());
+        let locator = Locator { hubs, relays, instance: instance(endpoint), mux };
+        locators().push(locator.clone());
         Ok(Lookup { locator, _proxy: started, leak_warning: Once::new() })
     }
 }
 
 impl Drop for Lookup {
     fn drop(&mut self) {
-        let mut bound = bound();
-        let first = bound.iter().position(|it| it.mark == self.locator.mark);
-        first.map(|at| bound.remove(at));
+        let mut locators = locators();
+        let first = locators.iter().position(|it| it.instance == self.locator.instance);
+        first.map(|at| locators.remove(at));
     }
 }
 
-fn bound() -> MutexGuard<'static, Vec<Locator>> {
-    BOUND.lock().unwrap_or_else(PoisonError::into_inner)
+fn locators() -> MutexGuard<'static, Vec<Locator>> {
+    LOCATORS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn mark(endpoint: &Endpoint) -> Mark {
+fn instance(endpoint: &Endpoint) -> EndpointInstance {
     (endpoint.id(), ptr::from_ref(endpoint.secret_key()).addr())
 }
 
 impl Locator {
     fn of(endpoint: &Endpoint) -> Option<Self> {
-        let mark = mark(endpoint);
-        bound().iter().rfind(|it| it.mark == mark).cloned()
+        let instance = instance(endpoint);
+        locators().iter().rfind(|it| it.instance == instance).cloned()
     }
 
-    /// Returns the relays through which `peer` is dialled, and passes them to the endpoint.
+    /// Returns the relays through which `peer` is dialled, and inserts them into the endpoint's
+    /// relay map.
     fn locate(&self, peer: &PublicKey) -> Vec<TransportAddr> {
         if self.hubs.lock().local == Some(*peer) {
             return Vec::new();
@@ -136,7 +141,7 @@ impl Locator {
                 .map(|_| RelayConfig::new(ALL_HUBS.clone(), None).into())
                 .collect();
         }
-        let token = |hub: &Hub| self.hubs.token(&hub.id, &self.mark.0);
+        let token = |hub: &Hub| self.hubs.token(&hub.id, &self.instance.0);
         hubs.iter()
             .map(|it| RelayConfig::new(it.url(), None).with_auth_token(token(it)).into())
             .collect()
@@ -169,13 +174,15 @@ impl AddressLookup for Lookup {
 }
 
 /// Adds the endpoint's hubs to the address of a peer. iroh runs no lookup for a peer that is
-/// connected, so a further connection would have no path to fall back on.
+/// already connected, so an additional connection would otherwise have no relayed path to fall back
+/// on.
 pub(crate) fn with_hubs(endpoint: &Endpoint, mut peer: EndpointAddr) -> EndpointAddr {
     peer.addrs.extend(Locator::of(endpoint).into_iter().flat_map(|it| it.locate(&peer.id)));
     peer
 }
 
-/// Replaces the multiplexer's URL among the `paths` to `peer` by the URLs of the hubs behind it.
+/// Replaces the multiplexer's URL in `paths` by the URLs of the hubs that have recently carried
+/// packets from `peer`.
 pub(crate) fn name_hubs(
     endpoint: &Endpoint,
     peer: &PublicKey,
@@ -197,14 +204,15 @@ impl Hubs {
         Locator::of(endpoint).map(|it| it.hubs)
     }
 
-    /// Has `endpoint` log in at the current hubs, and at no others, without waiting for a lookup.
+    /// Connects `endpoint` to the current hubs now, instead of at its next address lookup, and
+    /// disconnects it from all other hubs.
     #[doc(hidden)]
     pub fn log_in(endpoint: &Endpoint) {
         Locator::of(endpoint).inspect(|it| _ = it.connect());
     }
 
     /// Returns whether one of this handle's hubs has refused `endpoint`, and none relays for it.
-    pub(crate) fn refuse(&self, endpoint: &Endpoint) -> bool {
+    pub(crate) fn have_refused(&self, endpoint: &Endpoint) -> bool {
         let (own, mux) = (self.own(), Locator::of(endpoint).and_then(|it| it.mux));
         let mut logins = mux.map(|it| it.logins()).unwrap_or_default();
         logins.retain(|(hub, _)| own.iter().any(|it| it.id == hub.id));
@@ -218,12 +226,13 @@ pub struct Uplinks {
     endpoint: Endpoint,
     locator: Locator,
     changes: Option<watch::Receiver<()>>,
-    /// The relays that iroh was last told of. Each change makes it probe the network again.
+    /// The relays that were last inserted into the endpoint. Unchanged ones are not inserted again,
+    /// because each insertion makes iroh probe the network.
     inserted: Vec<Arc<RelayConfig>>,
-    /// Whether the multiplexer is iroh's home relay, and connected.
+    /// Yields whether iroh is connected to the multiplexer and uses it as its home relay.
     attachments: BoxStream<bool>,
     attachment: Login,
-    /// When a pending attachment counts as failed.
+    /// The time at which a pending connection from iroh to the multiplexer is considered failed.
     deadline: Instant,
 }
 
@@ -275,7 +284,8 @@ impl Uplinks {
         self.locator.mux.iter().for_each(|it| it.retry(hub));
     }
 
-    /// Returns the state of each connection. iroh does not reveal that of its own.
+    /// Returns the state of the multiplexer's connection to each hub. The result is empty without a
+    /// multiplexer, because iroh does not expose the state of its own connections to the hubs.
     pub fn logins(&self) -> Vec<(Hub, Login)> {
         self.locator.mux.iter().flat_map(|it| it.logins()).collect()
     }
@@ -293,7 +303,7 @@ impl Uplinks {
             let is_pending = before == Login::Pending && !self.inserted.is_empty();
             tokio::select! {
                 biased;
-                // The locator keeps the sender.
+                // The locator keeps the sender alive, so the channel cannot close.
                 _ = changes.changed() => return,
                 Some(is_attached) = self.attachments.next() => if is_attached {
                     self.attachment = Login::Active;

@@ -6,10 +6,10 @@
 //!                                      └─ uplink ─ TCP ─ hub
 //! ```
 //!
-//! iroh cannot be given the hubs' own URLs. It never forgets a peer's relay, and one relay that does
-//! not respond blocks the packets for all others (`dead_relay_blocks_the_others` shows this). It also
-//! stays connected to only one relay, and binds each path to a relay's address. Behind the multiplexer,
-//! a connection survives the loss of a hub, and a change of its address.
+//! Giving iroh the hubs' own URLs causes several problems. It never forgets a peer's relay, and one
+//! unresponsive relay blocks the packets for all others (`dead_relay_blocks_the_others` shows
+//! this). It also stays connected to only one relay, and binds each path to a relay's address. With
+//! the multiplexer, a connection survives both the loss of a hub and a change of its address.
 //!
 //! iroh reaches the multiplexer as its HTTP proxy. The relay's URL is therefore the same on every
 //! machine, and stays valid if a program passes its endpoint's address to another member.
@@ -48,8 +48,8 @@ pub use self::{
 };
 use super::{Hubs, Login};
 
-/// The frames that wait for iroh, above which the hubs' connections are not read. Origin: iroh's
-/// queue for one relay.
+/// Maximum number of received frames that are queued for iroh. While the queue is full, the hubs'
+/// connections are not read. Origin: iroh's own queue for one relay has this size.
 const MAX_INCOMING: usize = 64;
 
 /// The multiplexer of one endpoint. Its tasks end when it is dropped and iroh has disconnected.
@@ -123,7 +123,7 @@ impl Mux {
         self.shared.logins_changed.subscribe()
     }
 
-    /// Passes a frame of iroh's to the hubs, or responds to it. Never waits.
+    /// Forwards a frame from iroh to the hubs, or responds to it if it is a ping. Never blocks.
     fn on_frame(&self, bytes: Bytes) {
         match Frame::parse(&bytes) {
             Some(Frame::To { peer, packet }) => {
@@ -137,7 +137,8 @@ impl Mux {
                 let chosen = uplinks().filter(|it| only.is_none_or(|id| id == it.hub.id));
                 chosen.for_each(|it| it.send(bytes.clone()));
             }
-            // If the queue is full, iroh is hearing from its relay anyway.
+            // The pong may be dropped if the queue is full: the queued frames already show iroh
+            // that its relay is alive.
             Some(Frame::Ping(data)) => _ = self.shared.incoming.try_send(frame::pong(data)),
             _ => {}
         }

@@ -1,4 +1,5 @@
-//! The multiplexer's stand-in for browsers, which cannot listen. iroh gets the hubs' own URLs there.
+//! A stub of the multiplexer for browsers, which cannot listen on a port. There, iroh connects to
+//! the hubs' own URLs.
 
 use std::{io, sync::Arc};
 

@@ -1,6 +1,7 @@
-//! The endpoint's address outside its NAT, which peers need to punch a hole.
+//! Discovery of the endpoint's external address, which peers need for NAT hole punching.
 //!
-//! iroh's own discovery needs a second UDP port and a certificate at the relay.
+//! The hubs report this address. iroh's own address discovery is not used, because it needs a
+//! second UDP port and a certificate at the relay.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -15,9 +16,11 @@ use n0_future::time::timeout;
 use super::{Hubs, connect_direct_first, head_start::subnet};
 use crate::quic::transport_config;
 
-/// Origin: a handshake through the relay, and a direct path after it.
+/// Timeout for requesting the external address. Origin: it allows for a handshake through the
+/// relay, followed by the setup of a direct path.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Origin: the longest IPv6 address with a port has 47 characters.
+/// Maximum length of a hub's response. Origin: the longest IPv6 address with a port has 47
+/// characters.
 const MAX_LEN: usize = 64;
 
 impl Hubs {
@@ -26,11 +29,11 @@ impl Hubs {
     #[doc(hidden)]
     pub async fn observe(&self, endpoint: &Endpoint) -> Option<SocketAddr> {
         let mut hubs = self.list();
-        // A hub on the LAN would report the inner address.
+        // A hub on the same LAN would report the endpoint's internal address.
         let own = self.without_own(endpoint.addr());
         let is_on_lan = |hub: &Hub| own.ip_addrs().any(|it| subnet(it) == subnet(&hub.addr));
         hubs.retain(|hub| hub.id != endpoint.id() && !is_on_lan(hub));
-        // So may one with any other private address.
+        // A hub with any other private address may do so too, so prefer those with global ones.
         if hubs.iter().any(is_global) {
             hubs.retain(is_global);
         }
@@ -42,8 +45,8 @@ impl Hubs {
         Some(addr)
     }
 
-    /// Offers peers an address at which a hub sees the endpoint, in place of the last one of its IP
-    /// version.
+    /// Adds `addr`, at which a hub sees the endpoint, to the endpoint's external addresses, so that
+    /// peers can try it as a direct path. It replaces the previous one of the same IP version.
     #[doc(hidden)]
     pub async fn offer(&self, endpoint: &Endpoint, addr: SocketAddr) {
         // A hub on this machine reports loopback, which no peer can use.
@@ -60,8 +63,8 @@ impl Hubs {
         }
     }
 
-    /// Removes from an endpoint's address what the hubs have added: its relay and its outer address.
-    /// Neither is announced.
+    /// Removes the addresses that stem from the hubs from the endpoint's own address: the relay URL
+    /// and the external addresses. These must not appear in announcements.
     #[doc(hidden)]
     pub fn without_own(&self, mut addr: EndpointAddr) -> EndpointAddr {
         let outer = self.lock().outer.clone();
@@ -72,10 +75,10 @@ impl Hubs {
 
 /// Makes `addr` the newest of the `outer` addresses. Returns the previous one of its IP version.
 fn replace(outer: &mut Vec<SocketAddr>, addr: SocketAddr) -> Option<SocketAddr> {
-    let is_rival = |it: &SocketAddr| it.is_ipv4() == addr.is_ipv4();
-    let before = outer.iter().copied().rfind(is_rival);
+    let is_same_family = |it: &SocketAddr| it.is_ipv4() == addr.is_ipv4();
+    let before = outer.iter().copied().rfind(is_same_family);
     if before != Some(addr) {
-        outer.retain(|it| !is_rival(it) || Some(*it) == before);
+        outer.retain(|it| !is_same_family(it) || Some(*it) == before);
         outer.push(addr);
     }
     before

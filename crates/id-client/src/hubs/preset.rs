@@ -1,6 +1,7 @@
-//! The endpoint settings that hubs need, and warnings of the ones that conflict with them.
+//! The endpoint settings that hubs need, and warnings about settings that conflict with them.
 //!
-//! iroh reveals its settings only in debug output. If that changes, a warning is lost, but no function.
+//! iroh exposes its settings only in debug output. If the format of that output changes, a warning
+//! may be missed, but the hubs keep working.
 
 use std::borrow::Cow;
 
@@ -27,7 +28,7 @@ impl Preset for &Hubs {
         if settings.contains("proxy_url: Some") {
             warn_of("replaces the proxy that was set before it: set the proxy after the preset");
         }
-        // A program's own filter may keep its addresses private, and must stay.
+        // Never replace the program's own filter, which may keep its addresses private.
         if settings.contains("addr_filter: None") {
             builder = builder.addr_filter(AddrFilter::new(|addrs| {
                 Cow::Owned(addrs.iter().filter(|it| !is_hub_addr(it)).cloned().collect())
@@ -71,7 +72,8 @@ struct ConnectionTracker(Hubs);
 impl EndpointHooks for ConnectionTracker {
     async fn after_handshake(&self, connection: &Connection) -> AfterHandshakeOutcome {
         let connections = &mut self.0.lock().connections;
-        // A handle keeps its connection's allocation. Pruning when full costs a constant on average.
+        // A weak handle keeps its connection's memory allocated, so closed ones must be pruned.
+        // Pruning only when the vector is full takes amortized constant time.
         if connections.len() == connections.capacity() {
             connections.retain(|it| it.upgrade().is_some_and(|it| it.close_reason().is_none()));
             connections.shrink_to(2 * connections.len());

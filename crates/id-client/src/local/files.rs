@@ -27,14 +27,16 @@ pub fn read_bounded(path: &Path, max: u64) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
-/// Opens a file for reading. A symbolic link is followed only if it belongs to root, or to the owner
-/// of its target. The directory's owner could otherwise have root read any file.
+/// Opens a file for reading. A symbolic link is followed only if it belongs to root, or to the
+/// owner of its target. Otherwise the directory's owner could use a link to make a process that
+/// runs as root read any file.
 fn open(path: &Path) -> io::Result<File> {
     let file = File::open(path)?;
     #[cfg(unix)]
     {
         use std::os::unix::fs::MetadataExt;
-        // Inspected after the opening, so that a link cannot be swapped in between.
+        // Inspect the path after opening it, so that the link cannot be swapped between the check
+        // and the open.
         let (opened, entry) = (file.metadata()?, fs::symlink_metadata(path)?);
         let is_trusted = match entry.is_symlink() {
             true => [0, opened.uid()].contains(&entry.uid()),
@@ -80,8 +82,9 @@ pub fn refuse_loose_mode(_: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// Returns whether a file is as the kubelet leaves it at each mount: mode 0660, in a setgid
-/// directory that the same group can write to. That group could replace the key in any case.
+/// Returns whether a file has the permissions that the kubelet sets at each mount: mode 0660, in a
+/// setgid directory that the same group can write to. Such a mode exposes nothing more, since that
+/// group could replace the key anyway.
 #[cfg(unix)]
 pub fn is_on_group_volume(path: &Path, file: &fs::Metadata) -> bool {
     use std::os::unix::fs::MetadataExt;

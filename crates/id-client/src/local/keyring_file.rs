@@ -11,7 +11,8 @@ use super::{
     files::{read_bounded, refuse_loose_mode, verify_checksum},
 };
 
-/// Maximum number of remembered secrets. Origin: a weekly change for twenty years.
+/// Maximum number of secrets in the history. Origin: it suffices for a weekly rotation over twenty
+/// years.
 pub const MAX_HISTORY: usize = 1024;
 /// The file's name.
 pub const KEYRING: &str = "keyring";

@@ -27,14 +27,15 @@ pub fn default_data_dir() -> Option<PathBuf> {
     from_systemd.and_then(|dirs| env::split_paths(&dirs).next()).or_else(user_dir)
 }
 
-/// Not the roaming directory: Windows copies that between machines, and each machine needs its own
-/// identity.
+/// Returns the user's local data directory. The roaming directory is unsuitable, because Windows
+/// copies it between machines, and each machine needs its own identity.
 #[cfg(windows)]
 fn user_dir() -> Option<PathBuf> {
     Some(directories::ProjectDirs::from("", "", "id-node")?.data_local_dir().to_owned())
 }
 
-/// Follows the conventions of `directories`, which would add three packages to every client.
+/// Returns the user's data directory, by the conventions of the `directories` crate. That crate is
+/// not used here, because it would add three dependencies to every client.
 #[cfg(not(windows))]
 fn user_dir() -> Option<PathBuf> {
     let home = env::home_dir()?;

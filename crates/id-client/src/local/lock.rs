@@ -5,7 +5,8 @@ use std::{
     path::Path,
 };
 
-/// Returns whether an instance holds the directory's lock. Other files outlive a killed node.
+/// Returns whether a running node holds the directory's lock. Unlike the directory's other files,
+/// the lock does not outlive a killed node.
 pub fn is_locked(data_dir: &Path) -> bool {
     let Ok(lock) = File::open(data_dir.join("lock")) else {
         return false;

@@ -20,8 +20,8 @@ use super::{
 };
 
 /// How long a starting node may take from locking its data directory to writing `node.json`.
-/// Origin: a guess; it takes milliseconds, and longer on a busy machine.
-const STARTS_WITHIN: Duration = Duration::from_secs(2);
+/// Origin: a guess. It normally takes milliseconds, but longer on a busy machine.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -35,9 +35,9 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    /// Looks in `data_dir` if given, else in the default data directory, the services' data
-    /// directories and the service's runtime directory. If no node runs, prefers one that was set up.
-    /// Blocks while a node is starting.
+    /// Finds the node in `data_dir`, if given. Otherwise searches the default data directory, the
+    /// services' data directories and the service's runtime directory, in this order. If no node is
+    /// running, prefers a directory that was set up. Blocks while a node is starting.
     pub fn find(data_dir: Option<&Path>) -> Result<Self, RuntimeFileError> {
         let own =
             Self::in_dir(data_dir.map(|dir| as_created(dir.to_owned())).or_else(default_data_dir))?;
@@ -64,9 +64,9 @@ impl LocalNode {
 
     /// Looks in a data directory, waiting for a node that is starting.
     fn in_dir(data_dir: Option<PathBuf>) -> Result<Self, RuntimeFileError> {
-        let deadline = Instant::now() + STARTS_WITHIN;
+        let deadline = Instant::now() + STARTUP_TIMEOUT;
         loop {
-            let local = Self::seen_in(data_dir.clone())?;
+            let local = Self::inspect_dir(data_dir.clone())?;
             let is_starting = !local.runs() && data_dir.as_deref().is_some_and(is_locked);
             if !is_starting || Instant::now() >= deadline {
                 return Ok(local);
@@ -75,7 +75,7 @@ impl LocalNode {
         }
     }
 
-    fn seen_in(data_dir: Option<PathBuf>) -> Result<Self, RuntimeFileError> {
+    fn inspect_dir(data_dir: Option<PathBuf>) -> Result<Self, RuntimeFileError> {
         let Some(dir) = &data_dir else { return Ok(Self { data_dir, runtime: None }) };
         let runtime = RuntimeFile::read(dir)?.filter(|it| is_visible(it.pid) || is_locked(dir));
         Ok(Self { data_dir, runtime })
@@ -91,19 +91,21 @@ impl LocalNode {
         self.runtime.as_ref().map(RuntimeFile::endpoint_addr)
     }
 
-    /// Returns whether the node runs in `network`, under any live secret: its runtime file may
-    /// still name the previous one.
+    /// Returns whether the node is running in `network`. The runtime file may still have the tag of
+    /// the previous secret, so any secret that the node's keyring has not removed also matches.
     pub fn is_in(&self, network: &Network) -> bool {
-        let Some(RuntimeFile { network_tag: noted, .. }) = &self.runtime else { return false };
+        let Some(RuntimeFile { network_tag: runtime_tag, .. }) = &self.runtime else {
+            return false;
+        };
         let keyring = || self.data_dir.as_deref().and_then(|dir| keyring(dir).ok()?);
         let knows_both = |secrets: Vec<(Network, SecretState)>| {
             let is_live = |(it, state): &(Network, SecretState)| {
                 it.tag() == network.tag() && *state != SecretState::Removed
             };
             secrets.iter().any(is_live)
-                && secrets.iter().any(|(it, _)| it.tag().to_string() == *noted)
+                && secrets.iter().any(|(it, _)| it.tag().to_string() == *runtime_tag)
         };
-        *noted == network.tag().to_string()
+        *runtime_tag == network.tag().to_string()
             || keyring().and_then(|it| it.networks().ok()).is_some_and(knows_both)
     }
 
@@ -112,17 +114,20 @@ impl LocalNode {
         self.data_dir.as_deref().and_then(|dir| last_network(dir).ok()?)
     }
 
-    /// Returns the key that a node with an allow list admits, if readable.
+    /// Returns the key with which local programs pass the node's allow list, if the node is running
+    /// and the key file is readable.
     pub fn key(&self) -> Option<SecretKey> {
         self.data_dir.as_deref().filter(|_| self.runtime.is_some()).and_then(cli_key)
     }
 
-    /// Returns `network` with the other secrets in the node's keyring, and with the one in use as
-    /// primary. The tags of replaced secrets are added too, since gone peers still have them.
+    /// Extends `network` with the secrets in the node's keyring, and makes the keyring's current
+    /// secret the primary one. Also adds the tags of replaced secrets, because the announcements of
+    /// gone peers still carry them.
     pub fn with_saved_secrets(&self, network: Network) -> Network {
         let Some(dir) = &self.data_dir else { return network };
         let secret = network.invitation().secret;
-        // A caller that gives a removed secret wants to see the nodes left behind.
+        // Ignore the keyring if the caller passed a removed secret: that caller wants to see the
+        // nodes that still use it.
         let keyring = keyring(dir).ok().flatten().filter(|it| {
             it.topic == network.topic()
                 && it
@@ -140,8 +145,8 @@ impl LocalNode {
     }
 }
 
-/// Returns whether the process is visible in `/proc`. It may run even if not: on other platforms,
-/// or in a container.
+/// Returns whether the process is visible in `/proc`. An invisible process may still be running, in
+/// a container or on a platform without `/proc`.
 fn is_visible(pid: u32) -> bool {
     Path::new("/proc").join(pid.to_string()).exists()
 }

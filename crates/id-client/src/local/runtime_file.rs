@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::files;
 
-/// Maximum length of the file. Origin: ten times the largest that a node writes.
+/// Maximum length of the file. Origin: this is ten times the largest file that a node writes.
 const MAX_LEN: u64 = 16 * 1024;
 
 /// The content of `node.json`. Unknown fields are ignored, so that later releases can add some.
@@ -96,7 +96,8 @@ impl RuntimeFile {
     /// Writes the file into `dir`, readable by all local users. It contains no secret.
     pub fn publish(&self, dir: &Path) -> io::Result<()> {
         let (path, unfinished) = (dir.join(Self::NAME), dir.join("node.json.unfinished"));
-        // An earlier run may have left it. Creating it anew follows no symbolic link.
+        // An earlier run may have left the temporary file. Remove it and use `create_new`, which
+        // never follows a symbolic link.
         let _ = fs::remove_file(&unfinished);
         let mut file = File::create_new(&unfinished)?;
         #[cfg(unix)]

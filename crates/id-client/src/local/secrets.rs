@@ -18,7 +18,8 @@ pub const CLI_KEY: &str = "cli-key";
 /// The file with the node's last network.
 pub const NETWORK: &str = "network";
 
-/// The file that marks a directory as meant for a private network, until one is recorded.
+/// The file that marks a directory as meant for a private network, until `init` or `join` has
+/// recorded that network.
 pub const ENROLLING: &str = "enrolling";
 
 /// Returns whether a node has ever run in `data_dir`.

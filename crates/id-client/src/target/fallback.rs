@@ -1,4 +1,5 @@
-//! The order in which a target tries its own nodes, and the other members that it knows.
+//! The order in which a target tries its own nodes, and then the other members that it knows as
+//! fallbacks.
 
 use std::time::Duration;
 
@@ -7,12 +8,14 @@ use id_proto::{Network, SignedAnnouncement, hub, iroh_base::EndpointAddr};
 
 use crate::{AddressPolicy, AskError, Client, FailKind, Hubs, StartNode, Verdict, clock::sleep};
 
-/// Delay of the second dial. Origin: a handshake through a relay, so that the first node usually wins.
+/// Delay of the second dial. Origin: it covers a handshake through a relay, so that the first node
+/// usually responds first.
 const HEAD_START: Duration = Duration::from_secs(1);
-/// Delay between further dials. Origin: that of Happy Eyeballs (RFC 8305).
+/// Delay between further dials. Origin: Happy Eyeballs (RFC 8305) recommends this delay.
 const STAGGER: Duration = Duration::from_millis(250);
-/// Maximum number of members to fall back to. Origin: a guess; a total outage takes 3 s longer to report.
-const MAX_SPARES: usize = 8;
+/// Maximum number of members to fall back to. Origin: a guess. With this many, a total outage takes
+/// 3 s longer to report.
+const MAX_FALLBACKS: usize = 8;
 
 /// The nodes that one call has yet to try.
 pub(super) struct Candidates {
@@ -22,10 +25,10 @@ pub(super) struct Candidates {
     pub(super) hubs: Option<Hubs>,
     /// The nodes that the target names.
     pub(super) seeds: Vec<EndpointAddr>,
-    /// The ones among them that have not responded yet.
+    /// The seeds that have not responded yet.
     named: Vec<EndpointAddr>,
-    spares: Vec<EndpointAddr>,
-    /// The reason why the target's host has no node.
+    fallbacks: Vec<EndpointAddr>,
+    /// The error from resolving the target's host name or address to a node, if that failed.
     failure: Option<AskError>,
 }
 
@@ -37,27 +40,30 @@ impl Candidates {
         others: impl Iterator<Item = EndpointAddr>,
     ) -> Self {
         let (failure, named) = (named.as_ref().err().cloned(), named.unwrap_or_default());
-        let mut spares: Vec<EndpointAddr> = Vec::new();
+        let mut fallbacks: Vec<EndpointAddr> = Vec::new();
         for addr in others.filter(|_| !failure.as_ref().is_some_and(is_refusal)) {
-            if named.iter().chain(&spares).all(|it| it.id != addr.id) {
-                spares.push(addr);
+            if named.iter().chain(&fallbacks).all(|it| it.id != addr.id) {
+                fallbacks.push(addr);
             }
         }
-        spares.truncate(MAX_SPARES);
+        fallbacks.truncate(MAX_FALLBACKS);
         let (client, seeds) = (client.with_network(network.clone()), named.clone());
-        Self { client, network, hubs, seeds, named, spares, failure }
+        Self { client, network, hubs, seeds, named, fallbacks, failure }
     }
 
-    pub(super) fn hubs_refuse(&self) -> bool {
-        self.hubs.as_ref().is_some_and(|it| it.refuse(self.client.endpoint()))
+    pub(super) fn is_refused_by_hubs(&self) -> bool {
+        self.hubs.as_ref().is_some_and(|it| it.have_refused(self.client.endpoint()))
     }
 
-    /// Dials the candidates in turn, without waiting for failures, and takes the first that responds.
+    /// Dials the candidates at staggered times, without waiting for earlier dials to fail, and
+    /// returns the first that responds.
     ///
-    /// No spare is accepted after a refusal: a revoked machine keeps the old secret, and would respond.
+    /// Once a node or a hub has refused the client, fallbacks are no longer accepted. The client's
+    /// secret may be outdated, and a revoked machine, which keeps the old secret, would still
+    /// respond.
     pub(super) async fn first_responding(&mut self) -> Result<(EndpointAddr, StartNode), AskError> {
         let (n_named, mut queries) = (self.named.len(), FuturesUnordered::new());
-        for (rank, addr) in self.named.iter().chain(&self.spares).cloned().enumerate() {
+        for (rank, addr) in self.named.iter().chain(&self.fallbacks).cloned().enumerate() {
             let client = self.client.clone();
             queries.push(async move {
                 if rank > 0 {
@@ -69,7 +75,7 @@ impl Candidates {
         let (mut errors, mut n_awaited, mut is_refused) = (Vec::new(), n_named, false);
         errors.extend(self.failure.take().map(|error| (0, error)));
         while let Some((rank, node)) = queries.next().await {
-            is_refused |= self.hubs_refuse();
+            is_refused |= self.is_refused_by_hubs();
             match node.verdict() {
                 Verdict::Failed(error) => {
                     n_awaited -= usize::from(rank < n_named);
@@ -77,13 +83,13 @@ impl Candidates {
                     errors.push((rank, error));
                 }
                 _ if rank < n_named => {
-                    self.spares.clear();
+                    self.fallbacks.clear();
                     return Ok((self.named.remove(rank), node));
                 }
                 _ if is_refused => {}
                 _ => {
                     self.named.clear();
-                    return Ok((self.spares.remove(rank - n_named), node));
+                    return Ok((self.fallbacks.remove(rank - n_named), node));
                 }
             }
             if is_refused && n_awaited == 0 {
@@ -100,7 +106,7 @@ fn is_refusal(error: &AskError) -> bool {
 }
 
 /// Returns the members to fall back to. Hubs come first, since they can be reached from anywhere.
-pub(super) fn spares_among<'a>(
+pub(super) fn select_fallbacks<'a>(
     peers: impl IntoIterator<Item = &'a SignedAnnouncement>,
     Candidates { client, network, hubs, seeds, .. }: &Candidates,
 ) -> Vec<EndpointAddr> {
@@ -108,6 +114,6 @@ pub(super) fn spares_among<'a>(
     let policy = hubs.iter().fold(policy, AddressPolicy::through);
     let mut peers: Vec<_> = peers.into_iter().collect();
     peers.sort_by_cached_key(|it| it.tag(hub::TAG).is_none());
-    // One may be the target's own node.
-    peers.iter().take(MAX_SPARES + 1).map(|it| policy.select(it.endpoint_addr())).collect()
+    // Take one more than the limit, because one of them may be the target's own node.
+    peers.iter().take(MAX_FALLBACKS + 1).map(|it| policy.select(it.endpoint_addr())).collect()
 }

@@ -9,7 +9,7 @@ use iroh::Endpoint;
 
 use crate::{AskError, FailKind};
 
-/// The network of a call, and the nodes that its target names, or why none was found.
+/// The network to use for a call, and either the target's nodes or the error from resolving them.
 type Resolved = (Network, Result<Vec<EndpointAddr>, AskError>);
 
 #[derive(Debug, Clone)]
@@ -72,7 +72,8 @@ impl Location {
         }
     }
 
-    /// Returns the key that this machine's node admits, if it has an allow list.
+    /// Returns the key with which local programs pass the allow list of this machine's node.
+    /// Returns `None` for other locations.
     pub(super) fn key(&self) -> Option<SecretKey> {
         match self {
             #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
@@ -87,7 +88,8 @@ impl Location {
         if ticket.peers.is_empty() {
             return Err(AskError::new(FailKind::NoAddress, "the ticket names no peer"));
         }
-        // The ticket of a private network may predate its secret.
+        // Only an open network's tag is compared: a private network's ticket may be older than its
+        // current secret.
         if !network.is_private() && ticket.network_tag != network.tag() {
             let why = "the ticket is for another network: name it with `Target::with_network`, \
                        or use `id-cli ticket --with-secret`";
@@ -96,7 +98,8 @@ impl Location {
         Ok(())
     }
 
-    /// Finds the nodes. `network` is `None` only for this machine's node, which knows its own.
+    /// Resolves the location to a network and its nodes. `network` is `None` only for this
+    /// machine's node, whose network is then read from its files.
     #[cfg_attr(all(target_family = "wasm", target_os = "unknown"), expect(unused_variables))]
     pub(super) async fn resolve(
         &self,

@@ -45,7 +45,8 @@ pub struct PeerInfo {
     pub blob_count: u64,
     /// The peer's tags. The `svc.` tags appear in `services` instead.
     pub tags: BTreeMap<String, String>,
-    /// Whether `tags` and `services` are complete. A node fetches large tags a moment after the rest.
+    /// Whether `tags` and `services` are complete. Large tags are not part of the announcement, and
+    /// a node fetches them shortly after receiving it.
     pub has_all_tags: bool,
     /// Its services. All are unreachable if it is gone.
     #[serde(serialize_with = "as_services")]
@@ -60,7 +61,8 @@ pub struct PeerInfo {
 }
 
 impl PeerList {
-    /// The table decides which peers are present, because the verdict is about the table.
+    /// Combines a node's table with its peer states. If the two disagree, the table decides which
+    /// peers are present, because `verdict` applies to the table.
     pub(super) fn new(
         table: Vec<SignedAnnouncement>,
         states: Vec<StatedPeer<SignedAnnouncement>>,
@@ -117,7 +119,8 @@ fn as_word<S: Serializer>(state: &PeerState, serializer: S) -> Result<S::Ok, S::
     serializer.serialize_str(state.as_str())
 }
 
-/// `Offer` itself serialises for the wire, with its health in upper case.
+/// Serialises offers with their health in lower case. The derived `Serialize` of `Offer` is meant
+/// for the wire, and capitalises the health.
 fn as_services<S: Serializer>(offers: &[Offer], serializer: S) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]
     struct Service {

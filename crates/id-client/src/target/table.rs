@@ -1,4 +1,4 @@
-//! One reading of a node's table.
+//! A snapshot of a node's table, and the requests that read it.
 
 use std::time::Duration;
 
@@ -7,8 +7,9 @@ use id_proto::{SignedAnnouncement, StatedPeer};
 
 use crate::{AskError, FailKind, Session, StartNode, Verdict, clock::sleep};
 
-/// Pause after a node's rate limit has refused one of two requests. Origin: it allows one a second.
-const RATE_DELAY: Duration = Duration::from_secs(2);
+/// Pause before retrying after a node's rate limit has refused the request for the table or for the
+/// states. Origin: the node allows one request a second, and the retry needs two.
+const RATE_LIMIT_DELAY: Duration = Duration::from_secs(2);
 
 /// The peers that a caller wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +36,7 @@ impl Table {
         node.await_table(time).await;
         let mut table = Self::request(&node, scope).await;
         if scope == Scope::WithGone && table.is_rate_limited() {
-            sleep(RATE_DELAY).await;
+            sleep(RATE_LIMIT_DELAY).await;
             table = Self::request(&node, scope).await;
         }
         match table.verdict {
@@ -44,7 +45,8 @@ impl Table {
         }
     }
 
-    /// Sends both requests at once. A peer that came or went between them could be in neither response.
+    /// Requests the table and the peer states concurrently. If they were requested one after the
+    /// other, a peer that joined or left in between could be missing from both responses.
     async fn request(node: &StartNode, scope: Scope) -> Self {
         let states = node.session().filter(|_| scope == Scope::WithGone).map(Session::states);
         let ((peers, mut verdict), states) = tokio::join!(node.list(), OptionFuture::from(states));

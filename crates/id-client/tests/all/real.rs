@@ -99,7 +99,7 @@ async fn close_all(servers: Vec<Server>) {
     futures::future::join_all(servers.into_iter().map(Server::close)).await;
 }
 
-fn somebody() -> PublicKey {
+fn sample_id() -> PublicKey {
     SecretKey::from_bytes(&[9; 32]).public()
 }
 
@@ -171,7 +171,8 @@ async fn last_drop_closes_connection_with_code_0() {
     server.close().await;
 }
 
-/// The client would never read such a stream, but would have to buffer it.
+/// The server must not be able to open streams, since the client would buffer their data without
+/// ever reading it.
 #[tokio::test]
 async fn server_cannot_open_streams() {
     let (asked, caller) = (bind(None).await, bind(None).await);
@@ -265,7 +266,7 @@ async fn crawl_stops_at_max_peers_and_timeout() {
 
 #[tokio::test]
 async fn missing_address_is_no_address() {
-    let error = connect_error(somebody().into(), TIMEOUT).await;
+    let error = connect_error(sample_id().into(), TIMEOUT).await;
     assert_eq!(error.kind, FailKind::NoAddress, "{error}");
     assert!(!error.message.contains('\n'), "{error}");
 }
@@ -273,7 +274,7 @@ async fn missing_address_is_no_address() {
 #[tokio::test]
 async fn wrong_node_is_handshake_failure() {
     let server = Server::honest(Network::public()).await;
-    let addr = EndpointAddr::from_parts(somebody(), server.addr().addrs);
+    let addr = EndpointAddr::from_parts(sample_id(), server.addr().addrs);
     let error = connect_error(addr, TIMEOUT).await;
     assert_eq!(error.kind, FailKind::Handshake, "{error}");
     server.close().await;
@@ -537,7 +538,7 @@ async fn explained_by(bytes: Vec<u8>) -> Result<Explanation<SignedAnnouncement>,
     let response = MetaResponse::Explanation(bytes.into());
     let server = Server::scripted(Script::new([response], End::Finish)).await;
     let answer = with_client(TIMEOUT, async |client| {
-        client.connect(server.addr()).await?.explain(somebody()).await
+        client.connect(server.addr()).await?.explain(sample_id()).await
     });
     let answer = answer.await;
     server.close().await;
@@ -548,7 +549,7 @@ async fn explained_by(bytes: Vec<u8>) -> Result<Explanation<SignedAnnouncement>,
 async fn explanation_subject_and_signature_are_checked() {
     let (key, other) = (SecretKey::from_bytes(&[9; 32]), SecretKey::from_bytes(&[8; 32]));
     let public = Network::public();
-    let honest = explanation(somebody(), &key, &public).encode().into_vec();
+    let honest = explanation(sample_id(), &key, &public).encode().into_vec();
     let read = explained_by(honest.clone()).await.unwrap();
     assert_eq!(read.entry.unwrap().announcement.name.as_deref(), Some("kestrel"));
 
@@ -559,8 +560,8 @@ async fn explanation_subject_and_signature_are_checked() {
     let lies = [
         forged,
         explanation(other.public(), &other, &public).encode().into_vec(),
-        explanation(somebody(), &other, &public).encode().into_vec(),
-        explanation(somebody(), &key, &elsewhere).encode().into_vec(),
+        explanation(sample_id(), &other, &public).encode().into_vec(),
+        explanation(sample_id(), &key, &elsewhere).encode().into_vec(),
         [honest, vec![0]].concat(),
     ];
     for lie in lies {
@@ -584,7 +585,7 @@ fn all_new(n: u64) -> MetaResponse {
 }
 
 /// Submits `n` announcements. Returns the reports and the final error, if any.
-async fn handed(n: usize, server: &Server, timeout: Duration) -> (Vec<u64>, Option<FailKind>) {
+async fn submit(n: usize, server: &Server, timeout: Duration) -> (Vec<u64>, Option<FailKind>) {
     with_client(timeout, async |client| {
         let session = client.connect(server.addr()).await.expect("the server accepts");
         let (mut reports, mut failure) = (Vec::new(), None);
@@ -600,40 +601,40 @@ async fn handed(n: usize, server: &Server, timeout: Duration) -> (Vec<u64>, Opti
     .await
 }
 
-async fn handed_to(n: usize, answer: MetaResponse) -> (Vec<u64>, Option<FailKind>) {
+async fn submit_to_scripted(n: usize, answer: MetaResponse) -> (Vec<u64>, Option<FailKind>) {
     let server = Server::scripted(Script::new([answer], End::Finish)).await;
-    let outcome = handed(n, &server, TIMEOUT).await;
+    let outcome = submit(n, &server, TIMEOUT).await;
     server.close().await;
     outcome
 }
 
 #[tokio::test]
 async fn discover_yields_one_report_per_request() {
-    assert_eq!(handed_to(3, all_new(3)).await, (vec![3], None));
+    assert_eq!(submit_to_scripted(3, all_new(3)).await, (vec![3], None));
     let server = Server::honest(Network::public()).await;
-    assert_eq!(handed(0, &server, TIMEOUT).await, (vec![], None));
+    assert_eq!(submit(0, &server, TIMEOUT).await, (vec![], None));
     // Each length prefix takes two bytes, and the request's overhead is 36.
     let n_fit = (MAX_REQUEST_LEN - 36) / (signed(1)[0].bytes().len() + 2);
     let n = n_fit as u64;
-    assert_eq!(handed_to(3 * n_fit, all_new(n)).await, (vec![n; 3], None));
+    assert_eq!(submit_to_scripted(3 * n_fit, all_new(n)).await, (vec![n; 3], None));
     server.close().await;
 }
 
 #[tokio::test]
 async fn wrong_discover_total_is_protocol_error() {
     for n in [0, 2, 4] {
-        assert_eq!(handed_to(3, all_new(n)).await, (vec![], Some(FailKind::Protocol)));
+        assert_eq!(submit_to_scripted(3, all_new(n)).await, (vec![], Some(FailKind::Protocol)));
     }
     let later = MetaResponse::Discovered(vec![1].into());
-    assert_eq!(handed_to(3, later).await, (vec![], Some(FailKind::Unsupported)));
+    assert_eq!(submit_to_scripted(3, later).await, (vec![], Some(FailKind::Unsupported)));
 }
 
 #[tokio::test]
 async fn discover_stops_at_first_error() {
     let refused = MetaResponse::error(ErrorCode::NotOperator, "not you");
-    assert_eq!(handed_to(100, refused).await, (vec![], Some(FailKind::NotOperator)));
+    assert_eq!(submit_to_scripted(100, refused).await, (vec![], Some(FailKind::NotOperator)));
     let server = Server::honest(Network::public()).await;
-    let of_version_1 = handed(100, &server, TIMEOUT).await;
+    let of_version_1 = submit(100, &server, TIMEOUT).await;
     assert_eq!(of_version_1, (vec![], Some(FailKind::Unsupported)));
     server.close().await;
 }
@@ -643,7 +644,7 @@ async fn busy_peer_is_retried_until_timeout() {
     let busy = || MetaResponse::error(ErrorCode::Busy, "not now");
     let server = Server::scripted(Script::new([busy()], End::Finish)).await;
     let started = Instant::now();
-    let ended = handed(3, &server, Duration::from_millis(2500)).await;
+    let ended = submit(3, &server, Duration::from_millis(2500)).await;
     assert_eq!(ended, (vec![], Some(FailKind::Busy)));
     assert!(started.elapsed() >= Duration::from_secs(2), "it was asked three times");
     server.close().await;
@@ -691,7 +692,8 @@ async fn node_of_another_network_is_an_error_until_that_is_named() {
     server.close().await;
 }
 
-/// iroh forgets a peer after 60 s. If the runtime was not running then, it does so during the next dial.
+/// iroh forgets a peer after 60 s. If the runtime is not running at that time, the timer fires
+/// during the next dial instead.
 #[test]
 fn synchronous_program_dials_after_a_long_pause() {
     let background = tokio::runtime::Runtime::new().unwrap();
@@ -704,7 +706,8 @@ fn synchronous_program_dials_after_a_long_pause() {
         // The connection drains in virtual time, and iroh's idle timer starts.
         tokio::time::pause();
         tokio::time::sleep(Duration::from_secs(10)).await;
-        // This moves the clock at its first poll. A second poll would let iroh's timer fire early.
+        // `advance` moves the clock when first polled. A second poll would let iroh's timer fire
+        // before the dial.
         tokio::time::advance(Duration::from_secs(61)).now_or_never();
         tokio::time::resume();
         client.connect(servers[0].addr()).await.unwrap();

@@ -20,10 +20,12 @@ use crate::{
 /// The first eight bytes of a BLAKE3 hash.
 pub type Digest = [u8; 8];
 
-/// Records for each bucket that a caller aims for. Origin: their size equals that of all digests.
+/// The target number of records per bucket in a small roster. Origin: the records of one bucket are
+/// then about as large as all digests together.
 const RECORDS_PER_BUCKET: usize = 16;
-/// The same from [`LARGE_ROSTER`] records. Origin: dozens of records are in flight while a fleet
-/// starts, and each has its whole bucket sent.
+/// The target number of records per bucket in a roster with at least [`LARGE_ROSTER`] records.
+/// Origin: while many nodes start at once, dozens of records are still propagating, and each
+/// missing record causes its whole bucket to be sent.
 const RECORDS_PER_FINE_BUCKET: usize = 2;
 const LARGE_ROSTER: usize = 128;
 
@@ -65,7 +67,8 @@ impl Summary {
 pub struct BucketDigests(ByteBuf);
 
 impl BucketDigests {
-    /// Digests sorted hashes, in as many buckets as suits their number.
+    /// Splits the sorted `hashes` into buckets, and digests each. The number of buckets grows with
+    /// the number of hashes.
     pub fn new(hashes: &[RecordHash]) -> Self {
         let size =
             if hashes.len() < LARGE_ROSTER { RECORDS_PER_BUCKET } else { RECORDS_PER_FINE_BUCKET };
@@ -74,8 +77,8 @@ impl BucketDigests {
         Self(digests.collect::<Vec<_>>().into())
     }
 
-    /// Returns those of the sorted `hashes` whose bucket has another digest here. Without digests,
-    /// or with an invalid number of them, all differ.
+    /// Returns the sorted `hashes` that fall into a bucket whose digest differs from the one in
+    /// `self`. Returns all of them if `self` has no digests, or an invalid number of them.
     pub fn differing<'a>(&self, hashes: &'a [RecordHash]) -> Vec<&'a RecordHash> {
         let (digests, rest) = self.0.as_chunks::<8>();
         if !rest.is_empty() || !(1..=MAX_BUCKETS).contains(&digests.len()) {
@@ -186,7 +189,8 @@ pub struct SyncReader {
 }
 
 impl SyncReader {
-    /// Longest response, in bytes of items. Origin: a full roster and the keyrings, with overhead.
+    /// Longest response, in bytes of items. Origin: it fits a full roster, plus a quarter for the
+    /// keyrings and the encoding overhead.
     const MAX_LEN: usize = MAX_ROSTER_LEN + MAX_ROSTER_LEN / 4;
 
     /// Decodes the next item. Items and records of later releases are skipped.
@@ -194,8 +198,8 @@ impl SyncReader {
         self.push_new(item, |_| false)
     }
 
-    /// Decodes the next item like [`Self::push`], but drops a record unverified if the caller
-    /// `has` its hash.
+    /// Decodes the next item like [`Self::push`], but skips a record without verifying it if `has`
+    /// returns true for its hash.
     pub fn push_new(
         &mut self,
         item: &[u8],

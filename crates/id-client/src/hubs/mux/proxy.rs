@@ -29,16 +29,19 @@ use super::{
 };
 
 const USER: &str = "id";
-/// Maximum number of connections. Origin: a guess; iroh keeps one, and opens a few for its probes.
+/// Maximum number of connections to the proxy. Origin: a guess. iroh keeps one open, and opens a
+/// few more for its probes.
 const MAX_CONNECTIONS: usize = 64;
-/// Origin: iroh's requests have under 300 bytes.
+/// Maximum length of a request's head. Origin: iroh's requests are shorter than 300 bytes.
 const MAX_REQUEST_LEN: usize = 2048;
-/// Origin: iroh's timeout for a relay connection.
+/// Timeout for reading a request's head, and for connecting to its target. Origin: this equals
+/// iroh's timeout for a relay connection.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after an error, which usually is a lack of file descriptors. Origin: a guess.
+/// Pause after `accept` has failed, which usually means a lack of file descriptors. Origin: a
+/// guess.
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 
-/// A proxy that has its port.
+/// A proxy that is bound to its loopback port.
 pub(in crate::hubs) struct Proxy<L = std::net::TcpListener> {
     listener: L,
     port: u16,
@@ -49,7 +52,7 @@ pub(in crate::hubs) struct Proxy<L = std::net::TcpListener> {
 #[derive(Debug, PartialEq, Eq)]
 enum Request<'a> {
     Relay,
-    /// iroh makes a relay its home only after it has measured the latency.
+    /// A latency probe of the multiplexer. iroh selects a home relay only after probing it.
     Probe,
     Tunnel(&'a str),
     /// A plain HTTP request, such as the probe of another relay.
@@ -72,8 +75,8 @@ impl Proxy {
         builder.proxy_url(url.parse().expect("a valid URL"))
     }
 
-    /// Returns whether the debug output of an endpoint shows that this is its proxy. The program may
-    /// have set another, which iroh reveals in no other way.
+    /// Returns whether `settings`, the debug output of an endpoint, shows that it uses this proxy.
+    /// The program may have set another proxy, and iroh exposes the setting in no other way.
     pub(in crate::hubs) fn is_named_in(&self, settings: &str) -> bool {
         settings.contains(&self.password)
     }
@@ -85,7 +88,7 @@ impl Proxy {
 }
 
 impl Proxy<TcpListener> {
-    /// Never returns.
+    /// Accepts and serves connections. Never returns.
     pub(super) async fn serve(self, mux: Weak<Mux>) {
         let credentials = BASE64.encode(format!("{USER}:{}", self.password).as_bytes());
         let expected = blake3::hash(format!("Basic {credentials}").as_bytes());
@@ -154,7 +157,7 @@ async fn connect(target: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Returns the head of a `GET` request for its origin server, without the proxy's password.
+/// Rewrites the head of a `GET` request for the origin server, and removes the proxy's password.
 fn forwarded(head: &str, path: &str) -> String {
     let is_for_origin = |line: &&str| {
         let name = line.split(':').next().unwrap_or_default().to_ascii_lowercase();
@@ -175,7 +178,8 @@ async fn read_head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// `expected` is the hash of the credentials, which compares in constant time.
+/// Parses a request's head. Returns `None` if the request is unsupported or its credentials are
+/// wrong. `expected` is the hash of the credentials, because hashes compare in constant time.
 fn parse(head: &str, expected: blake3::Hash) -> Option<Request<'_>> {
     let mut headers = head.lines().skip(1).filter_map(|line| line.split_once(':'));
     let (_, credentials) = headers.find(|it| it.0.eq_ignore_ascii_case("proxy-authorization"))?;
@@ -194,7 +198,8 @@ fn parse(head: &str, expected: blake3::Hash) -> Option<Request<'_>> {
     }
 }
 
-/// Serves iroh as a relay would. The password has replaced the challenge.
+/// Speaks the relay protocol to iroh. The relay's authentication challenge is skipped, because the
+/// proxy's password has already authenticated the client.
 async fn relay(stream: TcpStream, mux: Arc<Mux>) -> Result<(), Error> {
     let server = ServerBuilder::new().limits(limits()).config(config());
     let server =

@@ -17,7 +17,7 @@ use tokio_websockets::{Message, ServerBuilder};
 use super::*;
 use crate::hubs::Uplinks;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// More handshakes than fit into iroh's queue for one relay.
 const N_DIALS: u8 = 100;
 
@@ -79,7 +79,7 @@ async fn dial_all(endpoint: &Endpoint, urls: &[RelayUrl]) {
     futures::future::join_all(dials).await;
 }
 
-/// Returns whether all dials arrive at a working relay within `time`, beside a dead one.
+/// Returns whether all dials arrive at a working relay within `time`, while a second relay is dead.
 async fn all_dials_arrive(uses_mux: bool, time: Duration) -> bool {
     let (listener, (_reserved, dead)) =
         (TcpListener::bind("127.0.0.1:0").await.unwrap(), closed_port());
@@ -107,7 +107,7 @@ async fn dead_relay_blocks_the_others() {
 
 #[tokio::test]
 async fn dead_hub_blocks_no_other() {
-    assert!(all_dials_arrive(true, PATIENCE).await);
+    assert!(all_dials_arrive(true, TIMEOUT).await);
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn endpoint_has_one_relay_unless_its_proxy_is_replaced() {
             uplinks.changed().await;
         }
     };
-    timeout(PATIENCE, settled).await.unwrap();
+    timeout(TIMEOUT, settled).await.unwrap();
     assert!(endpoint.addr().relay_urls().all(|url| is_hub(url) && *url != hub.url()));
 
     let other = format!("http://{addr}").parse().unwrap();
@@ -150,7 +150,7 @@ async fn other_relays_are_reached_through_the_proxy() {
     }
 }
 
-/// This is the path of an endpoint whose debug output no longer shows its proxy.
+/// Covers the fallback that applies if iroh's debug output stops showing the endpoint's proxy.
 #[tokio::test]
 async fn hub_is_probed_and_dialled_through_an_unrecognised_proxy() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -171,7 +171,7 @@ async fn hub_is_probed_and_dialled_through_an_unrecognised_proxy() {
             stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.unwrap();
         }
     };
-    timeout(PATIENCE, serve).await.unwrap();
+    timeout(TIMEOUT, serve).await.unwrap();
 }
 
 #[tokio::test]
@@ -187,8 +187,8 @@ async fn multiplexer_is_not_published() {
     let builder = builder().address_lookup(Recorder(sender));
     let endpoint = builder.preset(&hubs(&[Hub { id: id(1), addr }])).bind().await.unwrap();
     Uplinks::of(&endpoint).unwrap().connect().await;
-    timeout(PATIENCE, endpoint.online()).await.unwrap();
-    // This publication follows that of the relay.
+    timeout(TIMEOUT, endpoint.online()).await.unwrap();
+    // This update is published after the relay, so waiting for it covers the relay's update too.
     endpoint.set_user_data_for_address_lookup(Some("last".parse().unwrap()));
     let all =
         published.wait_for(|all| all.iter().any(|it| it.user_data().is_some())).await.unwrap();

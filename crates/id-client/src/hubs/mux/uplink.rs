@@ -30,12 +30,13 @@ use super::{
 };
 use crate::hubs::Login;
 
-/// The frames that wait for one hub, above which further ones are dropped. Origin: iroh's queue.
+/// Maximum number of frames that are queued for one hub. Further frames are dropped. Origin: iroh's
+/// own queue has this size.
 const MAX_QUEUED: usize = 256;
-/// The frames that are written together. Origin: iroh's batch.
+/// Maximum number of frames that are written before a flush. Origin: iroh uses this batch size.
 pub(super) const MAX_BATCH: usize = 20;
 
-/// The handle of the task, which ends after it has sent its queue.
+/// The handle of a hub's task. When it is dropped, the task sends the queued frames and ends.
 pub(super) struct Uplink {
     pub(super) hub: Hub,
     queue: mpsc::Sender<Bytes>,
@@ -47,17 +48,18 @@ struct State {
     link: Mutex<Link>,
     /// The token of the last login.
     token: Mutex<String>,
-    /// Wakes the task if an effect is due earlier than it has planned.
-    hurry: Notify,
+    /// Wakes the task if an effect becomes due before the task's `sleep_deadline`.
+    wake: Notify,
 }
 
 struct Task {
     hub: Hub,
     state: Arc<State>,
     shared: Arc<Shared>,
-    /// The time until which the task sleeps.
-    planned: Mutex<Duration>,
-    /// The last ping, and its time. A hub cannot guess it, and so cannot pretend to be nearer.
+    /// The time until which the task sleeps, measured from `Shared::epoch`.
+    sleep_deadline: Mutex<Duration>,
+    /// The payload and send time of the outstanding ping. The payload is random, so a hub cannot
+    /// send its pong early to fake a shorter round-trip time.
     ping: Mutex<Option<([u8; 8], Duration)>>,
 }
 
@@ -67,11 +69,11 @@ enum Failure {
     #[error("the hub refuses this key")]
     Refused,
     #[error("the hub does not respond")]
-    Silent,
+    Timeout,
     #[error("the hub has closed the connection, or sent an unexpected frame")]
     Closed,
     #[error("the local address is gone")]
-    Moved,
+    LocalAddrGone,
     #[error(transparent)]
     Socket(#[from] Error),
 }
@@ -79,8 +81,8 @@ enum Failure {
 impl Uplink {
     pub(super) fn spawn(hub: Hub, shared: Arc<Shared>, runtime: &Handle) -> Self {
         let ((queue, frames), state) = (mpsc::channel(MAX_QUEUED), Arc::<State>::default());
-        let (planned, ping) = Default::default();
-        runtime.spawn(Task { hub, state: state.clone(), shared, planned, ping }.run(frames));
+        let (sleep_deadline, ping) = Default::default();
+        runtime.spawn(Task { hub, state: state.clone(), shared, sleep_deadline, ping }.run(frames));
         Self { hub, queue, state }
     }
 
@@ -95,7 +97,7 @@ impl Uplink {
         }
     }
 
-    /// Returns whether the hub has refused a secret that was replaced since.
+    /// Returns whether the hub has refused the last login, and the token has changed since then.
     pub(super) fn has_outdated_refusal(&self, shared: &Shared) -> bool {
         let is_refused = self.link().login() == Login::Refused;
         is_refused && shared.token(&self.hub) != *lock(&self.state.token)
@@ -103,7 +105,7 @@ impl Uplink {
 
     pub(super) fn retry(&self) {
         self.link().retry();
-        self.state.hurry.notify_one();
+        self.state.wake.notify_one();
     }
 }
 
@@ -122,7 +124,7 @@ impl Task {
             }
             let login =
                 if matches!(failure, Failure::Refused) { Login::Refused } else { Login::Failed };
-            self.change(|link, now| link.on_failed(login, now, rand::random()));
+            self.update_link(|link, now| link.on_failed(login, now, rand::random()));
         }
     }
 
@@ -131,13 +133,14 @@ impl Task {
         let (socket, rtt) = tokio::select! {
             biased;
             result = self.log_in() => result?,
-            _close = self.next_effect() => return Err(Failure::Silent),
+            _close = self.next_effect() => return Err(Failure::Timeout),
         };
-        self.change(|link, now| link.on_opened(rtt, now));
+        self.update_link(|link, now| link.on_opened(rtt, now));
         let local = socket.get_ref().local_addr().map_err(Error::Io)?;
         let ((sink, stream), (control, controls)) = (socket.split(), mpsc::channel(2));
         tokio::select! {
-            // After a pause of this process, frames that have arrived count before the timeouts.
+            // After this process was paused, handle the frames that have arrived in the meantime
+            // before checking the timeouts.
             biased;
             result = self.write(sink, frames, controls) => result,
             failure = self.read(stream, &control) => Err(failure),
@@ -145,14 +148,16 @@ impl Task {
         }
     }
 
-    /// Also returns the duration of TCP's handshake.
+    /// Connects and authenticates to the hub. Returns the socket and the duration of the TCP
+    /// handshake.
     async fn log_in(&self) -> Result<(WebSocketStream<TcpStream>, Duration), Failure> {
         let (Hub { id, addr }, key, start) = (self.hub, &self.shared.key, Instant::now());
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
         let stream = TcpStream::connect(addr).await.map_err(Error::Io)?;
         let rtt = start.elapsed();
         stream.set_nodelay(true).map_err(Error::Io)?;
-        // Hubs of 0.1.3 upgrade only at the root. A URL cannot hold the scope of an address.
+        // Hubs of release 0.1.3 accept the WebSocket upgrade only at the root. The address is
+        // rebuilt without its IPv6 scope id, which a URL cannot contain.
         let uri = format!("ws://{}/relay", SocketAddr::new(addr.ip(), addr.port()));
         let mut request = ClientBuilder::new().uri(&uri).expect("a valid URI");
         let token = self.shared.token(&self.hub);
@@ -190,7 +195,7 @@ impl Task {
                 Some(control) = controls.recv() => batch.push(control),
                 n = frames.recv_many(&mut batch, MAX_BATCH) => match n {
                     0 => return Ok(sink.close().await?),
-                    _ => self.change(Link::on_sent),
+                    _ => self.update_link(Link::on_sent),
                 },
             }
             write_all(&mut sink, &mut batch).await?;
@@ -204,7 +209,7 @@ impl Task {
     ) -> Failure {
         let (routes, hub) = (&self.shared.routes, self.hub.id);
         while let Some(bytes) = next_frame(&mut stream).await {
-            self.change(Link::on_heard);
+            self.update_link(Link::on_heard);
             match Frame::parse(&bytes) {
                 Some(Frame::From { peer, packet }) => {
                     // An invalid key would make iroh close the connection that all hubs share.
@@ -217,7 +222,7 @@ impl Task {
                 Some(Frame::Ping(data)) => _ = control.try_send(frame::pong(data)),
                 Some(Frame::Pong(data)) => {
                     let ping = lock(&self.ping).take_if(|it| it.0 == data);
-                    ping.inspect(|(_, at)| self.change(|link, now| link.on_pong(now - *at)));
+                    ping.inspect(|(_, at)| self.update_link(|link, now| link.on_pong(now - *at)));
                 }
                 _ => {}
             }
@@ -237,9 +242,9 @@ impl Task {
                     *lock(&self.ping) = Some((data, self.shared.now()));
                     _ = control.try_send(frame::ping(data));
                 }
-                Effect::Stalled if is_gone(local) => return Failure::Moved,
+                Effect::Stalled if is_gone(local) => return Failure::LocalAddrGone,
                 Effect::Stalled | Effect::Dial => {}
-                Effect::Close => return Failure::Silent,
+                Effect::Close => return Failure::Timeout,
             }
         }
     }
@@ -253,18 +258,18 @@ impl Task {
                 }
                 link.due()
             };
-            *lock(&self.planned) = due;
-            _ = timeout_at(self.shared.epoch + due, self.state.hurry.notified()).await;
+            *lock(&self.sleep_deadline) = due;
+            _ = timeout_at(self.shared.epoch + due, self.state.wake.notified()).await;
         }
     }
 
     /// Applies an event to the link, and wakes the tasks that it concerns.
-    fn change(&self, event: impl FnOnce(&mut Link, Duration)) {
+    fn update_link(&self, event: impl FnOnce(&mut Link, Duration)) {
         let mut link = lock(&self.state.link);
         let before = link.login();
         event(&mut link, self.shared.now());
-        if link.due() < *lock(&self.planned) {
-            self.state.hurry.notify_one();
+        if link.due() < *lock(&self.sleep_deadline) {
+            self.state.wake.notify_one();
         }
         if link.login() != before {
             self.shared.logins_changed.send_replace(());
@@ -276,7 +281,8 @@ pub(super) fn limits() -> Limits {
     Limits::default().max_payload_len(Some(frame::MAX_LEN))
 }
 
-/// Leaves flushing to [`write_all`].
+/// Returns a WebSocket configuration whose flush threshold fits a whole batch, so that only
+/// [`write_all`] flushes.
 pub(super) fn config() -> Config {
     Config::default().flush_threshold(MAX_BATCH * frame::MAX_LEN)
 }
@@ -291,8 +297,9 @@ pub(super) async fn write_all(
     sink.flush().await
 }
 
-/// Returns the next binary message, or `None` at any other and at an error. A WebSocket queues a pong
-/// for each ping without a bound, and no hub sends these.
+/// Returns the next binary message, or `None` on an error or any other kind of message. This
+/// includes WebSocket pings: the library would queue a pong for each without a limit, and hubs
+/// never send them.
 pub(super) async fn next_frame(
     stream: &mut (impl Stream<Item = Result<Message, Error>> + Unpin),
 ) -> Option<Bytes> {

@@ -89,7 +89,7 @@ pub(crate) async fn bind(alpn: Option<&[u8]>) -> Endpoint {
     builder.bind_addr("127.0.0.1:0").unwrap().bind().await.unwrap()
 }
 
-/// A server and its observations.
+/// A test server, which records its connections and their close codes.
 pub(crate) struct Server {
     endpoint: Endpoint,
     shared: Arc<Shared>,
@@ -101,7 +101,7 @@ struct Shared {
     network: Network,
     announcement: SignedAnnouncement,
     items: Mutex<Vec<Vec<u8>>>,
-    /// The number of items that the next listing has, after which the server leaves the network.
+    /// If set, the next listing is cut to this many items, and the server then leaves the network.
     last_listing: Mutex<Option<usize>>,
     has_left: AtomicBool,
     n_connections: AtomicUsize,
@@ -302,7 +302,7 @@ impl Shared {
     }
 }
 
-/// Serves one connection after the other: a test has one client.
+/// Accepts connections, and serves each in a task of its own.
 async fn accept(endpoint: Endpoint, shared: Arc<Shared>, role: Role) {
     let (role, mut connections) = (Arc::new(role), JoinSet::new());
     while let Some(incoming) = endpoint.accept().await {
