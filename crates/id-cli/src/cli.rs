@@ -74,7 +74,8 @@ pub(crate) struct Cli {
 
 /// Returns the command line's definition.
 pub(crate) fn command() -> clap::Command {
-    // The root lists the network options for help and completion. `leading` moves them away.
+    // The root command declares the network options only for help and completion. Before parsing,
+    // `leading` moves any that precede the subcommand to after it.
     let network = NetworkArgs::augment_args(clap::Command::new(""));
     let network = network.get_arguments().cloned().map(|arg| match arg.get_id() == "data_dir" {
         true => arg.help_heading(None),

@@ -23,7 +23,7 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Maximum number of cached endpoints. Origin: commands differ in relays and key, and a session
 /// rarely alternates between more combinations.
-const MAX_KEPT: usize = 4;
+const MAX_CACHED_ENDPOINTS: usize = 4;
 
 /// The environment of a command. Its creator must call [`Self::close`].
 #[derive(Debug)]
@@ -33,8 +33,8 @@ pub(crate) struct CommandContext {
     pub(crate) interrupts: Interrupts,
     /// Receives the results of `peers`.
     learn: Option<Learn>,
-    /// Oldest first.
-    bound: Mutex<Vec<Bound>>,
+    /// The endpoints that are open, the oldest first.
+    bound: Mutex<Vec<BoundEndpoint>>,
 }
 
 /// A callback for the results of `peers`.
@@ -49,9 +49,10 @@ impl std::fmt::Debug for Learn {
 }
 
 #[derive(Debug)]
-struct Bound {
+struct BoundEndpoint {
     endpoint: Endpoint,
-    /// Added to the endpoint when a command first needs it.
+    /// The address lookup on the local network. It is added to the endpoint when a command first
+    /// needs it.
     lan: Option<LanLookup>,
     /// The cache key, if later commands may reuse the endpoint.
     kept: Option<(Relays, Option<SecretKey>)>,
@@ -88,7 +89,7 @@ impl CommandContext {
     /// Returns a client endpoint, reusing a cached one with the same relays and key. Without `key`,
     /// it has a random one. The caller must not close it.
     pub(crate) async fn endpoint(&self, relay: Relays, key: Option<SecretKey>) -> Result<Endpoint> {
-        let is_like = |bound: &&Bound| match &bound.kept {
+        let is_like = |bound: &&BoundEndpoint| match &bound.kept {
             Some((its_relay, its_key)) => {
                 its_relay.is_like(&relay) && bytes(its_key.as_ref()) == bytes(key.as_ref())
             }
@@ -139,7 +140,7 @@ impl CommandContext {
     ) -> Result<Endpoint> {
         let options = EndpointOptions { secret_key, ..EndpointOptions::default() };
         let endpoint = relay.bind(options).await.context("can't open a socket")?;
-        self.bound().push(Bound { endpoint: endpoint.clone(), lan: None, kept });
+        self.bound().push(BoundEndpoint { endpoint: endpoint.clone(), lan: None, kept });
         Ok(endpoint)
     }
 
@@ -147,11 +148,11 @@ impl CommandContext {
     /// command.
     pub(crate) async fn tidy(&self) {
         let mut kept = 0;
-        let unwanted: Vec<Bound> = {
+        let unwanted: Vec<BoundEndpoint> = {
             let mut bound = self.bound();
-            let is_wanted = |bound: &Bound| {
+            let is_wanted = |bound: &BoundEndpoint| {
                 kept += usize::from(bound.kept.is_some());
-                bound.kept.is_some() && kept <= MAX_KEPT
+                bound.kept.is_some() && kept <= MAX_CACHED_ENDPOINTS
             };
             // The newest are kept.
             bound.reverse();
@@ -169,7 +170,7 @@ impl CommandContext {
         close(bound).await;
     }
 
-    fn bound(&self) -> MutexGuard<'_, Vec<Bound>> {
+    fn bound(&self) -> MutexGuard<'_, Vec<BoundEndpoint>> {
         self.bound.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -179,7 +180,7 @@ fn bytes(key: Option<&SecretKey>) -> Option<[u8; 32]> {
 }
 
 /// Closes endpoints within a timeout; peers that miss the close time out by themselves.
-async fn close(bound: Vec<Bound>) {
+async fn close(bound: Vec<BoundEndpoint>) {
     let all = bound.iter().map(|bound| bound.endpoint.close());
     let _ = timeout(CLOSE_TIMEOUT, futures::future::join_all(all)).await;
 }
@@ -218,7 +219,7 @@ mod tests {
     async fn only_the_newest_endpoints_are_kept() {
         let ctx = CommandContext::once(false);
         let mut bound = Vec::new();
-        for n in 0..=MAX_KEPT {
+        for n in 0..=MAX_CACHED_ENDPOINTS {
             let key = SecretKey::from_bytes(&[n as u8 + 1; 32]);
             bound.push(ctx.endpoint(Relays::NONE, Some(key)).await.unwrap());
         }

@@ -22,10 +22,10 @@ use crate::{clock::unix_now, exit::CliError, output::short_id, stderr};
 /// The prefix of a node reference in the REPL.
 pub(crate) const MARK: char = '@';
 
-/// Minimum length of an id prefix. Origin: git's.
+/// Minimum length of an id prefix. Origin: git has the same minimum for abbreviated hashes.
 const MIN_DIGITS: usize = 4;
 
-/// Maximum number of indexed nodes. Origin: a node and its full table.
+/// Maximum number of indexed nodes. Origin: a full table has 65,536 peers, plus the node itself.
 pub(crate) const MAX_KNOWN: usize = 1 + 65_536;
 
 /// Maximum number of candidates in an error. Origin: a few terminal lines.
@@ -38,17 +38,19 @@ pub(crate) struct Known {
     nodes: BTreeMap<String, Node>,
 }
 
-/// What a command does with a node, which decides among several of one name.
+/// The purpose for which a command names a node. It decides which node is chosen if several have
+/// the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// It sends a request, so a live node is meant.
+    /// The command sends a request, so a live node is preferred.
     Query,
-    /// Like `Query`, for a diagnosis. An announced address may then name the node, although any peer
-    /// can announce it.
+    /// Like `Query`, for a diagnostic command. The node may also be named by an announced IP
+    /// address, although any peer could announce that address.
     Diagnose,
-    /// It forgets the node, so a gone one is meant.
+    /// The command forgets the node, so a gone node is preferred.
     Forget,
-    /// It changes the node's rights, so a guess is not acceptable.
+    /// The command changes the node's rights, so neither a live nor a gone node is preferred, and a
+    /// name that both have is an error.
     Authorize,
 }
 
@@ -66,7 +68,8 @@ struct Node {
     name: Option<String>,
     /// The addresses that may be dialled.
     addr: EndpointAddr,
-    /// The addresses that this machine's node may show for it.
+    /// The addresses that a table may show for the node: those it announced, and the one at which
+    /// the local node reached it.
     sockets: Vec<SocketAddr>,
     network_tag: NetworkTag,
     presence: Presence,
@@ -138,7 +141,8 @@ impl Known {
                 continue;
             };
             sockets.push(*path);
-            // A ticket holds no more. Relays sort first.
+            // A ticket holds at most `MAX_ADDRS` addresses, so drop the last. Relays sort first,
+            // and are kept.
             if addr.addrs.len() >= MAX_ADDRS && addr.ip_addrs().all(|it| it != path) {
                 addr.addrs.pop_last();
             }
@@ -199,8 +203,9 @@ impl Known {
         Some(Ok(node.to_argument()))
     }
 
-    /// Returns the live node at `ip`, which tables show without its port. Returns `None` if the
-    /// default port is the right one, or the only guess.
+    /// Returns the live node at `ip`, because tables show addresses without their port. Returns
+    /// `None` if the caller should dial the default port instead: `ip` is a loopback address, a
+    /// live node uses that port there, or no live node has that address.
     pub(crate) fn find_at(&self, ip: IpAddr) -> Option<Result<String, CliError>> {
         let live = || self.nodes.iter().filter(|(_, node)| node.presence == Presence::Live);
         let default = SocketAddr::new(ip, Seed::DEFAULT_PORT);

@@ -1,4 +1,5 @@
-//! What the commands read from the data directory of this machine's node, and their advice about it.
+//! Reads the data directory of this machine's node, and builds the errors and hints about that
+//! node.
 
 use std::{io::ErrorKind, net::SocketAddr, ops::Deref, path::Path};
 
@@ -108,8 +109,9 @@ impl LocalNode {
         )))
     }
 
-    /// Returns an error if the node is meant for a private network, but is in none. It refuses to enter
-    /// the public network then, and so must commands.
+    /// Returns an error if the node is meant for a private network, but has left it or failed to
+    /// join it. Such a node refuses to fall back to the public network, and commands must refuse
+    /// too.
     pub(crate) fn unenrolled(&self) -> Option<CliError> {
         let dir = self.data_dir.as_deref().filter(|_| !self.runs())?;
         pending_enrolment(dir)?;
@@ -134,7 +136,8 @@ impl LocalNode {
         })
     }
 
-    /// Returns the error for a private node that runs on this machine, but was not found.
+    /// Returns an error if a node of a private network runs on this machine. Callers have found no
+    /// node, so it belongs to another user or data directory.
     pub(crate) fn foreign() -> Option<CliError> {
         beacon::is_any_lit().then(|| {
             CliError::no_source(

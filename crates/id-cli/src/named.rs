@@ -38,18 +38,18 @@ use crate::{
 
 /// Timeout of the query to the local node.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The arguments that name a node to query. The subjects of `explain`, `forget` and `doctor` are
-/// not among them.
-const ASKED: [&str; 5] = ["node", "at", "from", "to", "discover_to"];
+/// The ids of the arguments that name a node to query. The peers given to `explain`, `forget` and
+/// `doctor` don't count as such nodes.
+const QUERIED_NODE_ARGS: [&str; 5] = ["node", "at", "from", "to", "discover_to"];
 
 /// The result of a name lookup; `None` if there is no node to query.
 type Found = Option<Result<String, NotFound>>;
 
 /// The reason why a name does not resolve.
 pub(crate) enum NotFound {
-    /// No node has it. It may be a host's.
+    /// No known node has the name. It may still be a host name.
     Unknown(CliError),
-    /// Several nodes have it, or only an invitation does.
+    /// Several nodes have the name, or only an open invitation has it.
     Ambiguous(CliError),
 }
 
@@ -81,11 +81,11 @@ pub(crate) fn look_up(
         let Some(position) = position_of(&words, &name, matches_of) else {
             return Err(ParseError::Clap(usage));
         };
-        // The REPL's way to write a node.
+        // Accept the REPL's `@name` syntax too, by removing the `@`.
         if let Some(plain) =
             name.strip_prefix(MARK).filter(|it| !it.is_empty() && !it.starts_with('-'))
         {
-            put(&mut words[position], &name, plain);
+            replace_suffix(&mut words[position], &name, plain);
             continue;
         }
         // Without a port, a peer's name takes precedence over a host of the same name.
@@ -103,19 +103,20 @@ pub(crate) fn look_up(
             (None, None) => return Err(ParseError::Clap(usage)),
         };
         // The replacement is a valid node, so the loop ends.
-        put(&mut words[position], &name, &node);
+        replace_suffix(&mut words[position], &name, &node);
     };
     let mut has_more = !seeds.is_empty();
     for (position, seed) in seeds {
         let node = hosts::resolve_node(&seed, &matches, session).map_err(ParseError::Words)?;
-        put(&mut words[position], hosts::PLACEHOLDER, &node);
+        replace_suffix(&mut words[position], hosts::PLACEHOLDER, &node);
     }
     for (word, id) in bare_ids(&matches) {
-        // Without a known address, the id alone may suffice.
+        // Add the addresses that the local node knows. If it knows none, keep the bare id, which
+        // may suffice to dial the node.
         if let Some(position) = position_of(&words, &word, matches_of)
             && let Some(Ok(node)) = find(&id.to_string(), purpose)
         {
-            put(&mut words[position], &word, &node);
+            replace_suffix(&mut words[position], &word, &node);
             has_more = true;
         }
     }
@@ -138,7 +139,7 @@ fn purpose(words: &[OsString]) -> Purpose {
 fn bare_ids(matches: &ArgMatches) -> Vec<(String, PublicKey)> {
     let Some((command, matches)) = matches.subcommand() else { return Vec::new() };
     let is_asked = |arg: &&str| !matches!((command, *arg), ("explain" | "forget", "node"));
-    let typed = ASKED
+    let typed = QUERIED_NODE_ARGS
         .into_iter()
         .filter(is_asked)
         .filter_map(|arg| matches.try_get_raw(arg).ok()??.next()?.to_str().map(str::to_owned));
@@ -166,14 +167,14 @@ fn position_of(
     let invalid = format!("not-{value}");
     let is_node = |at: usize| {
         let mut words = words.to_vec();
-        put(&mut words[at], value, &invalid);
+        replace_suffix(&mut words[at], value, &invalid);
         matches_of(&words).is_err_and(|error| refused_name(&error).as_ref() == Some(&invalid))
     };
     (1..words.len()).rfind(|at| is_it(&words[*at]) && is_node(*at))
 }
 
 /// Replaces `name` at the end of `word` by `node`.
-fn put(word: &mut OsString, name: &str, node: &str) {
+fn replace_suffix(word: &mut OsString, name: &str, node: &str) {
     let before = word.to_str().and_then(|word| word.strip_suffix(name)).unwrap_or_default();
     *word = format!("{before}{node}").into();
 }
@@ -253,7 +254,8 @@ fn ask(data_dir: Option<&Path>) -> Result<Known, CliError> {
         let client =
             Client::new(endpoint.clone()).with_network(network.clone()).with_timeout(TIMEOUT);
         let entries = client.list_peers(node.clone()).map_ok(|entry| entry.announcement);
-        // A table that is still filling resolves the names that it has.
+        // If the node responds `Busy` because its table is still filling, use the entries received
+        // so far.
         let entries = entries
             .take_while(|it| ready(!matches!(it, Err(it) if it.kind == FailKind::Busy)))
             .try_collect::<Vec<_>>()
@@ -274,7 +276,8 @@ fn ask(data_dir: Option<&Path>) -> Result<Known, CliError> {
 /// Returns the gone peers. Earlier releases report none.
 async fn gone(client: &Client, node: &EndpointAddr) -> Vec<SignedAnnouncement> {
     let states = async { client.connect(node.clone()).await?.states().await };
-    // A revoked peer has given up its name, which the roster still resolves.
+    // Skip revoked peers. They have released their names, which are resolved through the roster
+    // instead.
     let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
     let gone = states.await.unwrap_or_default().into_iter().filter(|it| is_gone(it.state));
     gone.map(|it| it.entry.announcement).collect()
@@ -307,7 +310,7 @@ mod tests {
         let name = refused_name(&error).filter(|it| is_name(it) || hosts::seed(it).is_some());
         let Some(name) = name else { return Some(error) };
         let position = position_of(&words, &name, &matches_of).unwrap();
-        put(&mut words[position], &name, ID);
+        replace_suffix(&mut words[position], &name, ID);
         error_of(words)
     }
 

@@ -63,7 +63,7 @@ pub(crate) use self::{
     watch::WatchSettings,
 };
 
-/// Upper bound of the adaptive concurrency. Origin: each query takes 0.35 MB.
+/// Upper bound of the adaptive concurrency. Origin: it bounds memory, as each query takes 0.35 MB.
 const MAX_CONCURRENCY: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 
 /// Settings of `peers`.
@@ -86,7 +86,8 @@ pub(crate) struct PeersSettings {
     pub(crate) is_local: bool,
     /// The data directory of that node.
     pub(crate) local_dir: Option<PathBuf>,
-    /// Whether the only seed is this machine's node, and its table is taken as verified.
+    /// Whether the only seed is this machine's node, and the signatures in its table are accepted
+    /// without verification.
     pub(crate) trusts_seed: bool,
     pub(crate) max_concurrency: NonZeroUsize,
     pub(crate) min_peers: usize,
@@ -211,7 +212,8 @@ impl AskSettings {
     }
 }
 
-/// Returns the peers' addresses, extended by our relays as a node does.
+/// Returns the peers' addresses. As in a node, our relays are added to each peer unless it has only
+/// direct addresses.
 fn named(peers: &PeerRef, relay: &Relay) -> Vec<EndpointAddr> {
     let relays = relay.urls();
     peers.addrs().iter().cloned().map(|peer| at_relays(peer, &relays)).collect()
@@ -233,7 +235,7 @@ impl ExplainSettings {
             At::Local => None,
             At::Node(node) => Some(node),
         };
-        // Of the peer to explain, only a ticket selects the network.
+        // The peer to explain affects the choice of network only if it is given as a ticket.
         let about = Some(&args.node).filter(|node| ticket(node).is_some());
         let network = network(&args.network, at.into_iter().chain(about))?;
         let peer = only_one(&args.node)?;
@@ -284,7 +286,8 @@ impl SecretSettings {
     pub(crate) fn new(args: &NetworkArgs) -> Result<Self> {
         let network = network(args, std::iter::empty())?;
         let local = LocalNode::find(args.data_dir.as_deref())?;
-        // Without a private network to return to, plain `id-node` would enter the public one.
+        // Advise plain `id-node` only if the node has a private network to return to. Otherwise
+        // that command would join the public network.
         let hint = match local.network().is_some() && network.is_private() {
             true => "start `id-node`, or give its --data-dir; use `sudo` for a service",
             false => {
@@ -436,8 +439,8 @@ fn network<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> 
     }
 }
 
-/// Returns settings for probing a node given by bare address while the local node is in a private
-/// network. That node may be in the public one.
+/// Returns settings for probing which network a node is in, if it is given by a bare address while
+/// the local node is in a private network. The given node may be in the public network instead.
 pub(crate) fn network_probe(
     node: Option<&PeerRef>,
     args: &NetworkArgs,
@@ -462,17 +465,17 @@ fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Re
         let is_named = args.data_dir.is_some() && peers.is_empty();
         local.unused_dir().filter(|_| is_named).map_or(Ok(()), Err)?;
         match local.network() {
-            Some(network) if concerns(&local, &network, &peers) => return Ok(network),
+            Some(network) if are_all_in_network(&local, &network, &peers) => return Ok(network),
             None if peers.is_empty() => local.hidden_network().map_or(Ok(()), Err)?,
             _ => {}
         }
     }
-    // The topic of this machine's network needs no secret.
+    // If `--topic` names the local node's network, use that node's secret.
     if let (Some(topic), None, false) = (&args.topic, &secret, is_invited)
         && seen(topic) != DEFAULT_TOPIC
         && let Ok(local) = LocalNode::find(args.data_dir.as_deref())
         && let Some(network) = local.network().filter(|it| it.topic == seen(topic))
-        && concerns(&local, &network, &peers)
+        && are_all_in_network(&local, &network, &peers)
     {
         return Ok(network);
     }
@@ -482,7 +485,7 @@ fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Re
 }
 
 /// Returns whether all `peers` belong to `network`. A bare address is assumed to.
-fn concerns(local: &LocalNode, network: &Invitation, peers: &[&PeerRef]) -> bool {
+fn are_all_in_network(local: &LocalNode, network: &Invitation, peers: &[&PeerRef]) -> bool {
     // A ticket may predate the current secret.
     let tags = network.network().map(|it| local.with_other_secrets(it).tags()).unwrap_or_default();
     peers.iter().all(|peer| ticket(peer).is_none_or(|ticket| tags.contains(&ticket.network_tag)))

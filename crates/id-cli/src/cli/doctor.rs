@@ -20,8 +20,8 @@ Works with or without a running node, changes nothing and takes at most 15 s. Us
 the running node unless others are given. It takes every option and variable of `id-node --help`.
 The last line names the most likely cause. Exit codes: 0 no fault, 3 fault, 2 invalid settings.";
 
-/// The settings that affect a diagnosis, and the command's own arguments. The other settings are
-/// accepted too, so that a node's command line can be pasted.
+/// The arguments that the help lists: the command's own, and the settings that affect a diagnosis.
+/// The other settings are hidden but accepted, so that a node's command line can be pasted.
 const LISTED: [&str; 18] = [
     "nodes",
     "json",

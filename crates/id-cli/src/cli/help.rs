@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, error::ErrorKind};
 
-/// The options under a heading that a subcommand's `-h` shows.
+/// The options that a subcommand's `-h` shows even though they are grouped under a help heading.
 const COMMON: [&str; 3] = ["data_dir", "topic", "topic_secret_file"];
 
 /// Hides the less common options under a heading, such as "Network", from each `-h`.
@@ -67,7 +67,7 @@ fn grouped(root: Command, is_long: bool) -> Command {
     root.help_template(format!("{text}\n{style}Options:{style:#}\n{{options}}{end}"))
 }
 
-/// Parses `words`. If they request help, that help shows plain switches.
+/// Parses `words`. If they request help, the help shows each `--flag[=true|false]` as `--flag`.
 pub(crate) fn matches(command: Command, words: &[OsString]) -> Result<ArgMatches, clap::Error> {
     let is_help = |error: &clap::Error| error.kind() == ErrorKind::DisplayHelp;
     command.clone().try_get_matches_from(words).map_err(|error| {

@@ -33,7 +33,8 @@ The table is for reading and may change; scripts use tsv, json or jsonl.";
 #[derive(Debug, Clone, Args)]
 #[command(after_long_help = PEERS_EXAMPLES)]
 pub(crate) struct PeersArgs {
-    // First, because the other fields remove their arguments from the matches.
+    // This field must come first, because parsing the others removes their arguments from the
+    // matches.
     #[command(flatten)]
     given: GivenOptions,
 
@@ -178,7 +179,8 @@ impl PeersArgs {
     }
 }
 
-/// The [`CRAWL_OPTIONS`] that the command line names. An option counts even if it is given its default.
+/// The [`CRAWL_OPTIONS`] that appear on the command line, including any that are set to their
+/// default value.
 #[derive(Debug, Clone)]
 struct GivenOptions(Vec<&'static str>);
 

@@ -56,7 +56,8 @@ fn after_help(command: &Command) -> String {
     command.get_after_long_help().map(|it| format!("\n```text\n{it}\n```\n")).unwrap_or_default()
 }
 
-/// Returns the sections of `command` and its subcommands. Options of `root` are only named.
+/// Returns the sections of `command` and its subcommands. Options shared with `root` are not
+/// repeated; a link to the common options replaces them.
 fn sections(root: &Command, parent: &Command, command: &Command) -> String {
     let name = command.get_bin_name().expect("the command is built");
     let about = command.get_long_about().or(command.get_about()).expect("a command has help");

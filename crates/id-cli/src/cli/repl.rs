@@ -116,7 +116,8 @@ impl Command {
 }
 
 impl NetworkArgs {
-    /// Applies the session's arguments, which already include the variables, as defaults.
+    /// Applies the session's arguments as defaults. They already include the values of environment
+    /// variables.
     pub(crate) fn fill_in(&mut self, matches: &ArgMatches, session: &Self) {
         let is_given = |id| source(matches, id) == ValueSource::CommandLine;
         if !is_given("topic") {

@@ -39,7 +39,7 @@ fn calls(line: &str) -> Vec<Vec<String>> {
     let line = line.trim_start().split("  ").next().unwrap_or_default();
     let line = line.replace("idticket…", &ticket.to_string()).replace("9f86…", ID);
     let words = shlex::split(&line.replace("\"$(", "| ").replace(")\"", ""));
-    // Prose has apostrophes.
+    // A line of prose may fail to split because of an apostrophe, but a command must not.
     assert!(words.is_some() || !line.starts_with("id-"), "{line}");
     let words = words.unwrap_or_default();
     let calls = words.split(|word| ["|", "||", "&&", ";"].contains(&word.as_str()));
@@ -166,7 +166,7 @@ fn every_time_takes_seconds_and_units() {
     for path in subcommand_paths(&root) {
         let command = path.iter().fold(&root, |it, name| it.find_subcommand(name).unwrap());
         let is_time = |arg: &&clap::Arg| arg.get_value_names().is_some_and(|it| it[0] == "TIME");
-        // Those of `doctor` are the node's settings.
+        // Skip `doctor`, whose TIME options are node settings with their own parsers.
         for arg in command.get_arguments().filter(is_time).filter(|_| path[0] != "doctor") {
             let flag = clap::Arg::new("time").value_parser(arg.get_value_parser().clone());
             let alone = clap::Command::new("").no_binary_name(true).arg(flag);

@@ -48,12 +48,13 @@ use crate::{
     stderr,
 };
 
-/// Timeout of a probe. Origin: all probes run concurrently, and the run must end within 15 s.
+/// Timeout of a probe. Origin: the whole run must end within 15 s, and the probes run concurrently,
+/// so each may use nearly all of that time.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(13);
 /// How long to listen for mDNS. Origin: queries start after half a second, and repeat twice a
 /// second.
 const MDNS_TIME: Duration = Duration::from_millis(1_600);
-/// Timeout for closing the endpoints. Origin: as for the other commands.
+/// Timeout for closing the endpoints. Origin: the other commands use the same value.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The state of a run.
@@ -79,7 +80,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     let given =
         Given::of_options(args.config.clone(), options(&args)?).with_internet(args.internet);
     let (mut settings, is_enrolled) = resolve(&given)?;
-    // The node's token goes to the node's relays only.
+    // Send the node's relay token only if the relays being tested are those that the node uses.
     let has_same_relays =
         |dir: &&Path| running(dir).and_then(|it| it.relay).as_ref() == Some(&settings.relay);
     let token =
@@ -105,8 +106,9 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     Ok(diagnosis.fault().map_or(Exit::Ok, |_| Exit::Unmet))
 }
 
-/// Returns the node's settings, and whether it has a network. Without one, they are those that
-/// `id-node join` would use, which contact no third party by default.
+/// Returns the node's settings, and whether the node is enrolled in a network. If its enrolment is
+/// pending, returns the settings that `id-node join` would use, which contact no third party by
+/// default.
 fn resolve(given: &Given) -> Result<(Settings, bool), CliError> {
     let error = match Settings::new(given) {
         Ok(settings) => return Ok((settings, true)),
@@ -134,7 +136,8 @@ fn options(args: &DoctorArgs) -> Result<Options> {
     let has_noted = |dir: &&Path| RuntimeFile::read(dir).is_ok_and(|runtime| runtime.is_some());
     let Some(dir) = local.data_dir().filter(has_noted) else {
         let named = local.data_dir().map(Path::to_owned);
-        // Diagnosing the public network instead would mislead.
+        // Fail if the node may be in a private network whose secret this user cannot read.
+        // Diagnosing the public network instead would be misleading.
         return match local.hidden_network() {
             Some(stop) => Err(stop.into()),
             None => Ok(Options { data_dir: named, ..args.node.clone() }),
@@ -162,9 +165,9 @@ impl DoctorRun {
         Ok(Self { settings, named, endpoint, client, as_node: OnceLock::new() })
     }
 
-    /// Binds a client with the node's identity. Peers would mistake it for an address change of the
-    /// node, so it uses no relay and avoids the node's neighbours.
-    async fn become_node(&self, neighbours: BTreeSet<PublicKey>) {
+    /// Binds a client with the node's identity. Peers would mistake its connections for a change of
+    /// the node's address, so the client uses no relay and does not dial the node's neighbours.
+    async fn bind_as_node(&self, neighbours: BTreeSet<PublicKey>) {
         let Some(dir) = &self.settings.data_dir else { return };
         let Ok(Some(key)) = read_key(&dir.join("identity")) else { return };
         let options = EndpointOptions {
@@ -194,7 +197,7 @@ impl DoctorRun {
             Own::Answers(status) => status.neighbours.clone(),
             _ => BTreeSet::new(),
         };
-        self.become_node(neighbours).await;
+        self.bind_as_node(neighbours).await;
         let network = &self.settings.network;
         #[cfg(not(feature = "dht"))]
         let dht = std::future::ready(None);
@@ -221,7 +224,7 @@ impl DoctorRun {
             relays::look(self),
             dht,
             mdns.clone(),
-            self.meet(own_id, is_alone, near),
+            self.query_peers(own_id, is_alone, near),
         );
         let silent_seeds = seeds.iter().filter_map(|seed| seed.as_ref().err().cloned()).collect();
         for seed in seeds.into_iter().flatten().filter(|seed| Some(seed.node_id) != own_id) {
@@ -255,9 +258,9 @@ impl DoctorRun {
         }
     }
 
-    /// Queries the configured peers, and concurrently discovered ones: from `near`, and from the
-    /// node's table or, if no node runs, from gossip.
-    async fn meet(
+    /// Queries the configured peers, and concurrently discovers and queries other peers. Those come
+    /// from `near` (mDNS), and from the node's table or, if no node runs, from gossip.
+    async fn query_peers(
         &self,
         own_id: Option<PublicKey>,
         is_alone: bool,

@@ -1,4 +1,4 @@
-//! Queries for what a node knows beyond its table.
+//! Queries for a node's state other than its peer table: its standing, gone peers and hubs.
 
 use std::{
     collections::BTreeMap,
@@ -18,15 +18,18 @@ use crate::{
     relays::Relays, stderr,
 };
 
-/// How long a wait lasts before it is mentioned. Origin: people start to wonder.
-const QUIET_TIME: Duration = Duration::from_secs(2);
+/// How long a command waits silently before it prints a note about the wait. Also the timeout of
+/// the queries that only add advice. Origin: after this long, users start to wonder about the
+/// delay.
+const SILENT_WAIT: Duration = Duration::from_secs(2);
 
 /// Queries a node for its suspected and gone peers.
 pub(super) async fn absence(client: Client, node: EndpointAddr) -> Result<Absence, AskError> {
     Ok(Absence::of(client.connect(node).await?.states().await?, SystemTime::now()))
 }
 
-/// Returns the message for a list that a node has sent, unless it is complete.
+/// Returns the message that explains why a node's peer list is incomplete. Returns `None` if the
+/// list is complete, or if no list was received.
 pub(super) fn incomplete(verdict: &Verdict) -> Option<String> {
     let is_partial = !matches!(verdict, Verdict::Complete | Verdict::Failed(_));
     is_partial.then(|| sanitize::text(&verdict.to_string()).into_owned())
@@ -43,7 +46,8 @@ pub(super) fn lost_membership(mut status: StatusReport) -> Option<String> {
     Some(format!("the node is {}", sanitize::text(&standing.to_string())))
 }
 
-/// A command's wait for a complete list, which lasts for at most half of its timeout.
+/// The state of a command that waits for a complete peer list. The wait lasts for at most half of
+/// the command's timeout.
 #[derive(Debug)]
 pub(super) struct TableWait {
     pub(super) started: Instant,
@@ -68,7 +72,7 @@ impl TableWait {
 
     /// Waits while the node's table is filling.
     pub(super) async fn until_filled(&mut self, node: &mut StartNode) {
-        node.await_table(self.time_left().min(QUIET_TIME)).await;
+        node.await_table(self.time_left().min(SILENT_WAIT)).await;
         if let Some(standing) = node.verdict().standing().filter(|it| it.is_joining())
             && !self.time_left().is_zero()
             && std::mem::take(&mut self.prints_note)
@@ -81,15 +85,17 @@ impl TableWait {
         node.await_table(self.time_left()).await;
     }
 
-    /// Returns whether to query again after `verdict`, and pauses if so. `secret` is the one that was
-    /// used, if the node is this machine's, so that the next query can follow a change.
+    /// Returns whether to repeat the query after `verdict`, and sleeps briefly if so. For this
+    /// machine's node, `secret` identifies the secret that the query used: the node may have
+    /// refused it during a rotation, and the next query can use the new one.
     pub(super) async fn retries(&mut self, verdict: &Verdict, secret: Option<NetworkTag>) -> bool {
         !self.time_left().is_zero() && self.switch.retries(verdict, secret).await
     }
 }
 
-/// Adds to the error of a dial that got no response what this machine's node knows about its own
-/// standing, the gone peers that match `is_target`, or its hubs.
+/// Adds a hint to the error of a dial that got no response. The hint comes from this machine's
+/// node, and is the first of these that applies: the node has lost its membership, a peer that
+/// matches `is_target` has left or is lost, or the node has advice about hubs.
 pub(super) async fn with_dial_advice(
     error: CliError,
     is_target: impl Fn(&GonePeer) -> bool,
@@ -129,7 +135,7 @@ async fn local_status(
 ) -> Option<(Client, EndpointAddr, StatusReport)> {
     let local = LocalNode::find(data_dir).ok()?;
     let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
-    let client = client.with_network(local.network()?.network().ok()?).with_timeout(QUIET_TIME);
+    let client = client.with_network(local.network()?.network().ok()?).with_timeout(SILENT_WAIT);
     let status = client.connect(local.addr()?).await.ok()?.status().await.ok()?;
     Some((client, local.addr()?, status))
 }

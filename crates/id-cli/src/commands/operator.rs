@@ -38,15 +38,16 @@ use crate::{
     stderr as messages,
 };
 
-/// Polling interval while a change spreads.
+/// Interval at which the local node is polled while a change propagates to the other nodes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of requests to the local node.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long each of a command's last steps may exceed its timeout: a poll, the queries of the nodes
-/// without the secret, and that of the standing. Origin: a guess; a few requests between continents.
+/// Extra time beyond the command's timeout for each of its final steps: the last poll, the queries
+/// of nodes that lack the secret, and the query of the local node's standing. Origin: a guess that
+/// allows for a few requests between continents.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// The local node, and its roster.
+/// A client that administers the local node, with a copy of the node's roster.
 pub(crate) struct Operator {
     pub(super) client: Client,
     /// The id of the data directory's operator key.
@@ -107,7 +108,8 @@ impl Operator {
         })
     }
 
-    /// Returns the roster in the node's data directory, which also has the leases that have ended.
+    /// Returns the roster in the node's data directory. Unlike the fetched copy, it includes
+    /// expired leases.
     pub(crate) fn saved_roster(&self) -> Option<Roster> {
         self.local.roster()
     }
@@ -122,7 +124,8 @@ impl Operator {
         KnownHubs::saved(self.local.data_dir(), &self.network).hubs
     }
 
-    /// Returns the names under which the local node is reached, and the hosts at which it reaches others.
+    /// Returns the host names that the local node advertises, followed by its bootstrap hosts and
+    /// saved hosts, except loopback addresses.
     pub(crate) fn hosts(&self) -> Vec<HostPort> {
         let Some(dir) = self.local.data_dir() else { return Vec::new() };
         let setting = |key| running_text(dir, key).unwrap_or_default();
@@ -195,9 +198,9 @@ impl Operator {
         }
     }
 
-    /// Returns a client for a change. In a large network that causes a burst of work, which delays
-    /// the local node's response.
-    fn patient(&self) -> Client {
+    /// Returns a client with a longer timeout, for requesting a change. In a large network a change
+    /// causes a burst of work, which delays the local node's response.
+    fn client_for_change(&self) -> Client {
         self.client
             .clone()
             .with_timeout(TIMEOUT.max(self.timeout))
@@ -205,30 +208,35 @@ impl Operator {
     }
 
     async fn session(&self) -> Result<Session, CliError> {
-        self.patient().connect(self.node.clone()).await.map_err(|error| self.failed(&error))
+        self.client_for_change()
+            .connect(self.node.clone())
+            .await
+            .map_err(|error| self.failed(&error))
     }
 
     pub(super) async fn change_secrets(&mut self, change: SecretChange) -> Result<(), CliError> {
         self.changed_at = Instant::now();
         let made = self.session().await?.change_secrets(change);
         let response = made.await.map_err(|error| self.failed(&error))?;
-        // The node may soon leave the previous network.
+        // Switch to the keyring's network, because the node may soon stop accepting the old secret.
         let network = response.keyring.as_deref().map(Network::of_keyring);
         network.into_iter().flatten().for_each(|network| self.network = network);
         Ok(())
     }
 
-    /// Changes the roster, and updates the copy.
+    /// Changes the roster, and then updates this client's copy of it.
     pub(crate) async fn change_roster(&mut self, change: &RosterChange) -> Result<(), CliError> {
         self.changed_at = Instant::now();
-        // A second handshake would have to wait for the work that the change causes.
+        // Use one connection for both requests. A second handshake would be delayed by the work
+        // that the change causes in the node.
         let session = self.session().await?;
         session.change_roster(change).await.map_err(|error| self.failed(&error))?;
         let hint = "the change is signed, and spreads by itself: check it with `id-cli members`";
         self.fetch_roster(&session).await.map_err(|error| error.with_hint(hint))
     }
 
-    /// Changes the roster by a single request, and returns the node's unfinished work.
+    /// Changes the roster in a single request, without updating this client's copy. Returns the
+    /// work that the node has not finished yet.
     pub(crate) async fn authorize(
         &self,
         change: &RosterChange,
@@ -237,8 +245,9 @@ impl Operator {
         Ok(made.await.map_err(|error| self.failed(&error))?.unfinished)
     }
 
-    /// Returns the `members` that don't trust the local operator key. Fails if no responding member
-    /// does. With a roster, the node itself refuses changes unless it is an operator.
+    /// Returns the `members` that don't trust the local operator key. Fails if some members
+    /// respond, and none of them trusts it. With a roster the check is skipped, because the node
+    /// itself refuses changes unless it is an operator.
     pub(crate) async fn check_trust(
         &self,
         secrets: &Secrets,

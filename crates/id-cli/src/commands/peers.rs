@@ -75,12 +75,13 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
 /// Resolves the arguments, with the current secret of this machine's node.
 fn resolve(args: &PeersArgs, ctx: &CommandContext) -> Result<PeersSettings> {
     let mut settings = match PeersSettings::new(args.clone()) {
-        // The node's files disagree if it changes its secret while they are read.
+        // Retry once: the node's files can be inconsistent if it changes its secret while they are
+        // being read.
         Err(error) if Exit::of(&error) == Exit::Usage => PeersSettings::new(args.clone()),
         settings => settings,
     }?;
-    // The node knows which peers are up. Dialling would only add the wait for peers behind
-    // firewalls.
+    // For the plain table, query only the start node, which already knows which peers are up.
+    // Dialling them would only add a wait for peers behind firewalls.
     if args.is_plain_table() && !ctx.is_verbose && matches!(settings.source, Source::Rpc(_)) {
         (settings.limits.max_depth, settings.limits.max_peers) = (Depth::Hops(0), MAX_LISTED);
         if settings.is_local {
@@ -90,7 +91,8 @@ fn resolve(args: &PeersArgs, ctx: &CommandContext) -> Result<PeersSettings> {
     Ok(settings)
 }
 
-/// Searches once. Returns `None` if nothing was printed, and a repetition may give a complete list.
+/// Runs one search. Returns `None` if the caller should retry: nothing has been printed yet, and
+/// another attempt may give a complete list.
 async fn attempt(
     settings: &PeersSettings,
     ctx: &CommandContext,
@@ -149,7 +151,8 @@ async fn attempt(
     Ok((!repeats).then_some((outcome, search.printer)))
 }
 
-/// Warns of peers whose large tags no responder held, since filters may then miss them.
+/// Warns if none of the queried nodes had the large tags of some peers, because tag filters may
+/// then miss those peers.
 fn warn_of_incomplete_tags(Outcome { document, extras, .. }: &Outcome) {
     let n_peers = document.peers.iter().filter(|peer| extras.lacks_tags(peer)).count();
     if n_peers > 0 {
@@ -159,7 +162,8 @@ fn warn_of_incomplete_tags(Outcome { document, extras, .. }: &Outcome) {
     }
 }
 
-/// Returns the endpoint. A gossip listener accepts connections, so it can't share one.
+/// Returns the endpoint for the search. A gossip listener accepts connections, so it needs an
+/// endpoint that no other command shares.
 async fn endpoint(settings: &PeersSettings, ctx: &CommandContext) -> Result<Endpoint> {
     let (relay, key) = (settings.relay.clone(), settings.key.clone());
     match settings.source {
@@ -171,7 +175,8 @@ async fn endpoint(settings: &PeersSettings, ctx: &CommandContext) -> Result<Endp
 /// Opens the `--resume` journal, if requested.
 fn resumed(settings: &PeersSettings, header: &Header) -> Result<Option<(Journal, Past)>> {
     let Some(path) = &settings.resume else { return Ok(None) };
-    // Gossip supplies other start nodes in each run, so only the named ones must match.
+    // Gossip finds different start nodes in each run, so only those given as arguments must match
+    // the journal.
     let (Source::Rpc(seeds) | Source::Gossip(seeds)) = &settings.source;
     let frame = Frame {
         seeds: seeds.iter().map(|seed| seed.id).collect(),

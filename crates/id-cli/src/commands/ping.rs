@@ -28,9 +28,11 @@ use crate::{
     settings::AskSettings,
 };
 
-/// Delay after the node's rate limit has refused a ping. Origin: it allows five a second.
+/// Delay before retrying a ping that the node's rate limit has refused. Origin: the node allows
+/// five pings a second.
 const BUSY_DELAY: Duration = Duration::from_millis(200);
-/// Timeout of the dial of this machine's node. Origin: QUIC retransmits after one second.
+/// Timeout for dialling this machine's node. Origin: QUIC retransmits after one second, so this
+/// allows for one lost packet.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The route of a ping, and the time from the dial to the response.
@@ -93,7 +95,8 @@ async fn local_session(
     timeout(LOCAL_TIMEOUT, client.connect(node)).await.ok()?.ok()
 }
 
-/// Has `node` ping `peer`. Returns `None` if it does not list the peer, or runs an earlier release.
+/// Requests that `node` ping `peer`. Returns `None` if `node` does not list the peer, or runs an
+/// earlier release.
 async fn ping_from(
     node: Option<&Session>,
     peer: PublicKey,

@@ -30,7 +30,8 @@ pub(crate) use self::revoke::revoke_all_but;
 pub(crate) async fn run(mut command: RosterCommand, ctx: &CommandContext) -> Result<Exit> {
     let mut operator = Operator::connect(command.common_mut(), ctx).await?;
     let exit = perform(command, &mut operator).await;
-    // Such a node's roster is outdated, and no member takes its records.
+    // If the node has lost its membership, its roster is outdated and no member accepts its
+    // records, so the command must not report success.
     match operator.lost_membership().await {
         Some(standing) => {
             stderr::failure(&standing);

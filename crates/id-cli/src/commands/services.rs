@@ -51,7 +51,8 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
         ServiceCommand::Services { service, json, local } => {
             let call = Call::start(ctx, &local, "services", Request::List).await?;
             let exit = list(call, service, json).await?;
-            // An incomplete list has its own message, and a node that is cut off reaches no hub.
+            // Warn about hubs only after a successful listing. An incomplete list has its own
+            // message, and an isolated node cannot reach a hub anyway.
             if matches!(exit, Exit::Ok)
                 && let Some(warning) = hub_warning(local.data_dir.as_deref(), ctx).await
             {
@@ -149,7 +150,7 @@ async fn drain(mut call: Call, wait: Option<Duration>) -> Result<Exit> {
 /// A request to this machine's node.
 struct Call {
     stream: Stream,
-    /// The start of error messages.
+    /// The subject of the request, with which error messages begin.
     subject: String,
     key: PublicKey,
     node: PublicKey,

@@ -53,7 +53,7 @@ pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> 
             document.render_all(&settings.network, &mut text)?;
             fit::print(&text, fit::value_column)?;
         }
-        // Scripts get all fields.
+        // If stdout is not a terminal, print all fields, for scripts.
         false if !stdout().is_terminal() => document.render_text(&mut stdout().lock())?,
         false => {
             let mut text = Vec::new();

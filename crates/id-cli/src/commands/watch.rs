@@ -50,7 +50,8 @@ use crate::{
 };
 use id_render::{Absence, Document, Extras, Header, model::Summary};
 
-/// Timeout of the query for gone peers. Origin: a guess; the node has just responded.
+/// Timeout of the query for gone peers. Origin: a guess. It can be short, because the node has just
+/// responded.
 const GONE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> {
@@ -111,7 +112,8 @@ impl Watch<'_> {
         if !self.await_join().await {
             return Ok(Exit::Interrupted);
         }
-        // No change may fall between the first round and the first event.
+        // Wait for the event stream's first notice before the first round, so that no change
+        // between the two is missed.
         tokio::select! {
             notice = next_notice(&mut self.events) => notice.map_or(Ok(()), |it| self.on_notice(it))?,
             () = self.interrupt.asked() => return Ok(Exit::Interrupted),
@@ -129,9 +131,11 @@ impl Watch<'_> {
             }
             self.report_round(header, number, &report, &verdict).await?;
             if self.settings.times.is_some_and(|times| times.get() <= number) {
-                return Ok(ended(&report, &verdict));
+                return Ok(final_exit_code(&report, &verdict));
             }
-            if !self.await_round().await? || self.rounds.is_behind() && !self.await_join().await {
+            if !self.await_round().await?
+                || self.rounds.has_missed_events() && !self.await_join().await
+            {
                 return Ok(Exit::Interrupted);
             }
         }
@@ -155,21 +159,22 @@ impl Watch<'_> {
     /// Waits until the next round is due. Returns `false` if interrupted.
     async fn await_round(&mut self) -> Result<bool> {
         let started = self.started;
-        // A `Duration` can't overflow here, as an `Instant` could.
+        // Use a `Duration` since the start, because a very long interval could overflow an
+        // `Instant`.
         self.report_changes(async |rounds| {
             sleep(rounds.next().saturating_sub(started.elapsed())).await;
         })
         .await
     }
 
-    /// Reports departures and services until `work` ends, which starts again after each report and
-    /// so must be cancel safe. Returns `false` if interrupted.
+    /// Reports departures and changes of services until `work` completes. `work` is restarted after
+    /// each report, so it must be cancel safe. Returns `false` if interrupted.
     async fn report_changes(&mut self, mut work: impl AsyncFnMut(&mut Rounds)) -> Result<bool> {
         let is_following = self.settings.is_local && self.rounds.has_baseline();
         loop {
             let node = &self.settings.seeds[0];
             let (secrets, client) = (self.settings.secrets.as_ref(), self.client());
-            // A revocation changes the secret.
+            // Read the secret again for each query, because a revocation changes it.
             let client = || match secrets.and_then(|it| it.read(&self.network)) {
                 Some(network) => client.clone().with_network(network),
                 None => client.clone(),
@@ -221,7 +226,8 @@ impl Watch<'_> {
         }
     }
 
-    /// Follows changes of the hubs. A new secret needs new tokens, and so a new endpoint.
+    /// Updates the endpoint with the current hubs. After a change of the secret, the hubs require
+    /// new tokens, which needs a new endpoint.
     async fn follow_hubs(&mut self) -> Result<()> {
         let WatchSettings { relay, key, seeds, limits, data_dir, .. } = self.settings;
         let Some(first) = &relay.hubs else { return Ok(()) };
@@ -252,7 +258,8 @@ impl Watch<'_> {
             .past(self.rounds.begin(self.started.elapsed()))
             .keep_answers(MAX_NAMED)
             .start();
-        // A crawl that dials a crashed peer lasts longer than the node needs to detect the crash.
+        // Keep reporting departures during the crawl: the node detects a crash sooner than the
+        // crawl's dial of the crashed peer times out.
         let ended = self.report_changes(async |rounds| {
             while let Some(event) = crawl.next().await {
                 rounds.on_event(&event, |peer| crawl.take_answer(peer));
@@ -275,7 +282,7 @@ impl Watch<'_> {
         let (mut document, mut extras) =
             (Document::of_crawl(header.clone(), report), Extras::of_crawl(report));
         if document.summary.failed > 0 && reached == Reached::SomeNode {
-            // After a failed query, the last response stands in.
+            // If this query fails, reuse the previous response.
             self.absence = self.gone_peers().await.or(self.absence.take());
             extras.absence = self.absence.clone().map(|it| it.beside(&document));
         }
@@ -336,7 +343,8 @@ impl Watch<'_> {
     }
 }
 
-/// Returns the next notice, other than an event that the rounds and departures cover. Cancel safe.
+/// Returns the next notice of the event stream. Skips all events except `service` and `missed`,
+/// because the rounds and the departures already report those changes. Cancel safe.
 async fn next_notice(events: &mut Option<Events>) -> Option<Notice> {
     loop {
         match events.as_mut()?.next().await {
@@ -354,7 +362,7 @@ fn is_secret_refused(report: &CrawlReport) -> bool {
 }
 
 /// Returns the exit code for the last round of `--times`.
-fn ended(report: &CrawlReport, verdict: &Verdict) -> Exit {
+fn final_exit_code(report: &CrawlReport, verdict: &Verdict) -> Exit {
     match verdict {
         Verdict::Failed(_) => Exit::NoSource,
         Verdict::Doubtful(standing) if standing.state.is_fault() => Exit::Unmet,

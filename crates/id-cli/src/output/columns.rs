@@ -6,7 +6,7 @@ use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 
 use crate::wrap;
 
-/// Spaces between two columns, and before the further lines of a row.
+/// Number of spaces between two columns, and before the continuation lines of a row.
 const GAP: usize = 2;
 
 /// Renders a table with one line per row.
@@ -34,8 +34,8 @@ impl Grid {
         self.widths().iter().map(|it| it + GAP).sum::<usize>() - GAP
     }
 
-    /// Renders the table. The columns beyond `max_width` continue on indented lines, of which a
-    /// row omits those that are empty.
+    /// Renders the table. Columns that don't fit into `max_width` move to indented continuation
+    /// lines. A continuation line is omitted if all its cells are empty (`-`).
     pub(crate) fn text(&self, max_width: Option<usize>) -> String {
         let (max_width, mut text) = (max_width.unwrap_or(usize::MAX), String::new());
         let bands = self.bands(max_width, GAP);
@@ -55,7 +55,8 @@ impl Grid {
         text
     }
 
-    /// Renders the table as several of at most `max_width`, which all start with the first column.
+    /// Splits the table into several tables of at most `max_width`, and renders them one below the
+    /// other. Each repeats the first column.
     pub(crate) fn stacked(&self, max_width: usize) -> String {
         let part = |(band, _): (Range<usize>, usize)| {
             let columns: Vec<_> = [0].into_iter().chain(band.filter(|at| *at > 0)).collect();
@@ -67,10 +68,11 @@ impl Grid {
         parts.map(|it| it.text(Some(max_width))).collect::<Vec<_>>().join("\n")
     }
 
-    /// Divides the columns into lines, each with the position of its last column. All but the first
-    /// line start at `indent`.
+    /// Splits the columns into groups that each fit on one line. Returns each group's columns, and
+    /// the offset at which its last column starts. All lines but the first start at `indent`.
     fn bands(&self, max_width: usize, indent: usize) -> Vec<(Range<usize>, usize)> {
-        /// The least room in which the last column wraps in place. Origin: a tag, or two words.
+        /// Minimum width in which the last column wraps, instead of moving to a new line. Origin:
+        /// this fits a tag, or two words.
         const MIN_ROOM: usize = 12;
         let (widths, mut bands, mut start) = (self.widths(), vec![(0..0, 0)], 0);
         for (at, width) in widths.iter().enumerate() {

@@ -74,7 +74,7 @@ pub(crate) enum EdgeUse {
 /// Prints peers to stdout, streaming if the format allows it.
 #[derive(Debug)]
 pub(crate) struct Printer<W = Stdout> {
-    how: How<W>,
+    how: PrintMode<W>,
     only: PeerFilter,
     detail: Detail,
     /// The width of the terminal, to which a table is fitted.
@@ -82,7 +82,7 @@ pub(crate) struct Printer<W = Stdout> {
 }
 
 #[derive(Debug)]
-enum How<W> {
+enum PrintMode<W> {
     /// Everything at the end.
     AtEnd(Format, W),
     /// Line by line.
@@ -99,8 +99,8 @@ impl<W: Write> Printer<W> {
         header: &Header,
     ) -> io::Result<Self> {
         let how = match format {
-            Format::Jsonl => How::Lines(jsonl::Lines::start(out, header)?),
-            other => How::AtEnd(other, out),
+            Format::Jsonl => PrintMode::Lines(jsonl::Lines::start(out, header)?),
+            other => PrintMode::AtEnd(other, out),
         };
         Ok(Self { how, only, detail, max_width: None })
     }
@@ -111,7 +111,7 @@ impl<W: Write> Printer<W> {
 
     /// Prints a peer whose query has finished, if the format streams.
     pub(crate) fn peer(&mut self, peer: &CrawledPeer) -> io::Result<()> {
-        let How::Lines(lines) = &mut self.how else {
+        let PrintMode::Lines(lines) = &mut self.how else {
             return Ok(());
         };
         let extras = Extras::of_announcements(&peer.announcement);
@@ -124,23 +124,24 @@ impl<W: Write> Printer<W> {
         let some = (self.only != PeerFilter::default()).then(|| self.select(document, extras));
         let (document, extras) = some.as_ref().map_or((document, extras), |it| (&it.0, &it.1));
         match self.how {
-            How::AtEnd(format, out) => render(
+            PrintMode::AtEnd(format, out) => render(
                 format,
                 document,
                 extras,
                 (self.detail, self.max_width),
                 &mut BufWriter::new(out),
             ),
-            How::Lines(lines) => lines.finish_with(document, extras),
+            PrintMode::Lines(lines) => lines.finish_with(document, extras),
         }
     }
 
     fn select(&self, document: &Document, extras: &Extras) -> (Document, Extras) {
         let (mut document, mut extras) = (document.clone(), extras.clone());
         self.only.apply(&mut document, &mut extras);
-        // These formats cannot mark a peer as gone, so it must have been requested by its status.
+        // These formats cannot mark a peer as gone, so they include gone peers only if `--status`
+        // selects them.
         let is_flat =
-            matches!(self.how, How::AtEnd(Format::Tsv | Format::Dot | Format::Graphml, _));
+            matches!(self.how, PrintMode::AtEnd(Format::Tsv | Format::Dot | Format::Graphml, _));
         if is_flat && !self.only.status.is_empty() {
             document.peers.extend(extras.absence.iter().flat_map(|it| it.as_peers()).cloned());
         }

@@ -155,7 +155,8 @@ fn note(is_own: bool, is_hub: bool) -> String {
     text::string(note)
 }
 
-/// Formats services as marks. The table has no colours, so a state that STATUS lacks is spelt out.
+/// Formats each service as a health symbol and its name. The table has no colours, so the health is
+/// also spelt out, unless it is up or unreachable, which the STATUS column already shows.
 fn services(offers: &[Offer]) -> String {
     let mark = |Offer { name, health, .. }: &Offer| match health {
         Health::Up | Health::Unreachable => format!("{}{name}", health_symbol(*health)),

@@ -184,7 +184,8 @@ fn text(news: &News, absence: &Absence, at: &str, out: &mut impl Write) -> io::R
     }
 }
 
-/// Describes each changed tag, except those that the lines of services stand for.
+/// Describes each changed tag. Omits the tags of services, whose changes get their own lines,
+/// except for a changed port.
 fn tags(Change { from, to, .. }: &Change) -> Vec<String> {
     let [from, to] = [from, to].map(|tags| {
         let tags = tags.as_object().into_iter().flatten();

@@ -27,7 +27,7 @@ pub(crate) fn resolve_node(
         Some(("secret" | "forget", _)) => {
             return Err(CliError::usage(format!("`{seed}`: expected the name or id of a peer")));
         }
-        // These diagnose nodes of any network.
+        // These commands diagnose nodes of any network, so the host is resolved without a secret.
         Some(("ping" | "doctor", _)) | None => Network::public(),
         Some((_, command)) => network_of(command, session).map_err(|error| {
             error.downcast().unwrap_or_else(|error| CliError::usage(format!("{error:#}")))
@@ -38,8 +38,8 @@ pub(crate) fn resolve_node(
     Ok(format!("{}@{}", peer.id, addrs.join(",")))
 }
 
-/// Appends the nodes behind `seeds` to `peers`. A seed that fails is only reported, unless no peer
-/// is left to start from.
+/// Resolves `seeds`, and appends their nodes to `peers`. A seed that fails causes only a warning,
+/// unless that leaves no peer to start from.
 pub(super) fn extend(
     peers: &mut Vec<PeerRef>,
     seeds: &[Seed],

@@ -23,8 +23,9 @@ impl Shell {
     /// Creates a shell in which `id-cli peers` runs the script `peers`.
     fn new(peers: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        // With `sh` as `id-cli`, the subcommand names a script. A new executable file could still
-        // be open in a child of another test, and fail with ETXTBSY.
+        // `id-cli` is a link to `sh`, so `id-cli peers` runs the script `peers`. A newly written
+        // executable could fail with ETXTBSY, because a child process of another test may still
+        // have it open.
         symlink("/bin/sh", dir.path().join("id-cli")).unwrap();
         for (name, text) in [("peers", peers), ("hosts.sh", HOSTS), ("ssh-config.sh", SSH_CONFIG)] {
             fs::write(dir.path().join(name), text).unwrap();
@@ -97,7 +98,7 @@ fn hosts_skips_invalid_names() {
 #[ignore = "needs jq"]
 fn hosts_skips_every_duplicate() {
     let mut document = named(&["db.lan", "DB.lan", "web", "web", "mail"]);
-    // A namesake counts even without an address.
+    // A peer with the same name is a duplicate even if it has no address.
     document["peers"][3]["direct_ip"] = Value::Null;
     let shell = Shell::listing(&document, 0);
     let ended = shell.run("sh hosts.sh");
@@ -154,7 +155,8 @@ async fn resume_loop_ends_beyond_max_peers() {
     let nodes = Nodes::start(4, &Network::public()).await;
     let recipe = excerpt(SCRIPTS, "for run in", "\ndone");
     for (max_peers, codes) in [(3, "4\n4\n4\n4\n4\n"), (5000, "0\n")] {
-        // The tenth run ends a loop that has no bound.
+        // The mock succeeds on its tenth run, so that the test ends even if the recipe's loop is
+        // unbounded.
         let shell = Shell::new(
             r#""$REAL" peers --no-relay "$@"; code=$?; echo $code >>codes
             [ $(wc -l <codes) -lt 10 ] || exit 0; exit $code"#,

@@ -101,7 +101,7 @@ fn answered(document: &Value) -> BTreeMap<&str, bool> {
     answered.map(|peer| (peer["name"].as_str().unwrap(), was_dialled(peer))).collect()
 }
 
-/// No node needs to run.
+/// A finished crawl is reproduced from its journal alone, so no node needs to run.
 #[test]
 fn resuming_finished_crawl_reproduces_it() {
     for release in &RELEASES {
@@ -187,7 +187,8 @@ fn released_ticket_keeps_its_hub() {
     }
 }
 
-/// Each line is a command line that the release accepted. `--help` fails after an invalid argument.
+/// Each line of the fixture is a command line that the release accepted. With `--help` appended,
+/// the command only parses its arguments, and fails if one is invalid.
 #[test]
 fn released_arguments_parse() {
     let home = tempfile::tempdir().unwrap();

@@ -79,7 +79,7 @@ impl Cellar {
         ended
     }
 
-    /// Has a new key join by the invitation that `line` prints.
+    /// Runs the command `line`, and joins a new key with the invitation that it prints.
     async fn invited(&self, line: &str) -> PublicKey {
         let invitation: RosterInvitation = self.succeeds(line).out.trim().parse().unwrap();
         let endpoint = endpoint::bind(on_loopback()).await.unwrap();

@@ -16,7 +16,8 @@ use crate::{
     relays::Relays,
 };
 
-/// The most peers that are dialled. Origin: the concurrency of a crawl, so one round suffices.
+/// Maximum number of peers that are dialled. Origin: a crawl dials this many concurrently, so all
+/// of them can be dialled at once.
 const MAX_DIALLED: usize = 64;
 
 /// Returns the node and its live peers, and the names of its lost ones.
@@ -25,7 +26,8 @@ pub(super) async fn dial(
     node: EndpointAddr,
 ) -> Option<(Vec<Listed>, Vec<String>)> {
     let (before, _) = live(run, &node).await?;
-    // A separate endpoint: the other one also knows the addresses of `--bootstrap` and mDNS.
+    // Use a separate endpoint, so that only announced addresses are tested. The run's endpoint also
+    // knows addresses from `--bootstrap` and mDNS.
     let bind = run.settings.bind.map(|addr| (addr.ip(), 0).into());
     // A hub with an allow list admits only the key in the data directory.
     let relays = Relays::of_node(&run.settings);
@@ -44,7 +46,8 @@ pub(super) async fn dial(
         .map(async |peer| (peer.node_id, outcome(&client, &policy, peer.endpoint_addr()).await));
     let dials = join_all(dials).await;
     let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
-    // A peer that had crashed is suspected by now, and left out.
+    // List the peers again. By now the node suspects any peer that had crashed, so such a peer is
+    // omitted instead of being reported as unreachable.
     let (listed, lost) = live(run, &node).await?;
     let listed = listed.into_iter().map(|peer| Listed {
         name: peer.name.clone(),

@@ -18,10 +18,10 @@ use tokio::time::sleep;
 use crate::doctor::facts::{Config, DataDir, Instance, Key};
 
 /// Required free space. Origin: the size of a few hundred saved peers.
-const NEEDED_ROOM: usize = 64 * 1024;
-/// How long a starting node may hold the lock before it writes `node.json`. Origin: ten times the
-/// usual.
-const START_TIME: Duration = Duration::from_secs(1);
+const MIN_FREE_SPACE: usize = 64 * 1024;
+/// How long a starting node may hold the lock before it writes `node.json`. Origin: this is ten
+/// times as long as it usually takes.
+const STARTUP_GRACE: Duration = Duration::from_secs(1);
 
 /// Returns the relevant settings, without secrets.
 pub(super) fn config(settings: &Settings, is_trial: bool) -> Config {
@@ -76,34 +76,36 @@ pub(super) fn data_dir(settings: &Settings) -> DataDir {
     let Some(dir) = &settings.data_dir else {
         return DataDir::Unused;
     };
-    match write_something(dir) {
+    match write_test_file(dir) {
         Ok(()) => DataDir::Usable(dir.clone()),
         Err(error) => match error.kind() {
             io::ErrorKind::NotFound => DataDir::Missing(dir.clone()),
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 DataDir::Full(dir.clone(), error.to_string())
             }
-            io::ErrorKind::PermissionDenied if is_anothers(dir) => DataDir::Foreign(dir.clone()),
+            io::ErrorKind::PermissionDenied if is_owned_by_other_user(dir) => {
+                DataDir::Foreign(dir.clone())
+            }
             _ => DataDir::Unusable(dir.clone(), error.to_string()),
         },
     }
 }
 
-fn write_something(dir: &Path) -> io::Result<()> {
+fn write_test_file(dir: &Path) -> io::Result<()> {
     let mut file = tempfile::tempfile_in(dir)?;
-    file.write_all(&[0; NEEDED_ROOM])?;
+    file.write_all(&[0; MIN_FREE_SPACE])?;
     file.sync_all()
 }
 
 #[cfg(unix)]
-fn is_anothers(path: &Path) -> bool {
+fn is_owned_by_other_user(path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let owner = std::fs::metadata(path).map(|metadata| metadata.uid());
     owner.is_ok_and(|owner| owner != nix::unistd::geteuid().as_raw())
 }
 
 #[cfg(not(unix))]
-fn is_anothers(_: &Path) -> bool {
+fn is_owned_by_other_user(_: &Path) -> bool {
     false
 }
 
@@ -117,7 +119,7 @@ pub(super) fn key(settings: &Settings) -> Key {
         Ok(None) => Key::Missing,
         Err(DataDirError::LooseMode { path, mode }) => Key::Loose { path, mode },
         Err(DataDirError::Io { why, .. })
-            if why.kind() == io::ErrorKind::PermissionDenied && is_anothers(dir) =>
+            if why.kind() == io::ErrorKind::PermissionDenied && is_owned_by_other_user(dir) =>
         {
             Key::Foreign
         }
@@ -132,14 +134,14 @@ pub(super) async fn instance(settings: &Settings) -> (Instance, Option<RuntimeFi
     };
     let mut runtime = RuntimeFile::read(dir).ok().flatten();
     if lock(dir) == Lock::Held && runtime.is_none() {
-        sleep(START_TIME).await;
+        sleep(STARTUP_GRACE).await;
         runtime = RuntimeFile::read(dir).ok().flatten();
     }
     match (lock(dir), runtime) {
         (Lock::Held, None) => (Instance::Unknown(dir.join("lock")), None),
         (Lock::Held, Some(runtime)) => (node(&runtime), Some(runtime)),
         // Another user's lock is unreadable, so rely on the process id.
-        (Lock::Unknown, Some(runtime)) if is_visible(runtime.pid) => {
+        (Lock::Unknown, Some(runtime)) if is_process_visible(runtime.pid) => {
             (node(&runtime), Some(runtime))
         }
         (Lock::Free, Some(runtime)) => (Instance::Crashed { pid: runtime.pid }, None),
@@ -176,6 +178,6 @@ fn lock(dir: &Path) -> Lock {
     }
 }
 
-fn is_visible(pid: u32) -> bool {
+fn is_process_visible(pid: u32) -> bool {
     Path::new("/proc").join(pid.to_string()).exists()
 }

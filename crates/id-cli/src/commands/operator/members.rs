@@ -1,5 +1,5 @@
-//! The secrets of each node, derived from the announcements that it signed in each secret's
-//! network. A node has a secret once it has saved it, and lacks it while it is listed without that.
+//! Determines which secrets each node holds, from the announcements that it signed in each secret's
+//! network. A node counts as holding a secret only once it announces that it has saved it to disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +19,9 @@ use id_render::sanitize;
 
 use crate::{clock::unix_now, exit::Exit, output::short_id, stderr};
 
-/// Maximum number of nodes queried for their keyring. Origin: readability of the reasons.
-const MAX_ASKED: usize = 16;
+/// Maximum number of nodes queried for their keyring. Origin: a reason is printed for each, and a
+/// longer list would be hard to read.
+const MAX_QUERIED: usize = 16;
 
 /// Maximum number of nodes named in one sentence. Origin: one or two terminal lines.
 const MAX_NAMED: usize = 5;
@@ -53,7 +54,7 @@ impl Member {
 /// The local node's view of the secrets.
 #[derive(Debug)]
 pub(crate) struct Secrets {
-    /// The operators that it trusts.
+    /// The operators that the local node trusts.
     pub(crate) operators: BTreeSet<PublicKey>,
     /// `None` if the secret was never changed.
     pub(crate) keyring: Option<SignedKeyring>,
@@ -61,9 +62,10 @@ pub(crate) struct Secrets {
     pub(crate) networks: Vec<(Network, SecretState)>,
     /// All known nodes, including gone nodes and nodes that only the roster or keyring lists.
     pub(crate) members: BTreeMap<PublicKey, Member>,
-    /// The listed nodes that it has no record of.
+    /// The nodes on the roster or in the keyring for which the local node has no announcement.
     unseen: BTreeSet<PublicKey>,
-    /// The nodes that it has reported as lost or left, and not merely as out of its reach.
+    /// The nodes that the local node reports as lost or left. Excludes nodes that are merely out of
+    /// its reach.
     departed: BTreeSet<PublicKey>,
     pub(crate) unfinished: BTreeSet<Unfinished>,
     roster: Option<Roster>,
@@ -89,7 +91,7 @@ impl Secrets {
         let used = || vec![(network.clone(), SecretState::Used)];
         let mut networks = told.keyring.as_deref().map_or_else(used, live);
         let by_settings =
-            network.accepted().iter().filter(|it| !holds(told.keyring.as_deref(), it));
+            network.accepted().iter().filter(|it| !has_secret_of(told.keyring.as_deref(), it));
         for accepted in by_settings {
             let is_older = history
                 .position(accepted.tag())
@@ -107,7 +109,8 @@ impl Secrets {
             unfinished,
             roster,
         };
-        // The data directory may still name an older secret, if it is full or has just changed.
+        // The data directory may still hold an older secret, if the disk is full or the secret has
+        // only just changed.
         let current = match secrets.networks.iter().any(|(it, _)| it.tag() == network.tag()) {
             true => network.clone(),
             false => only(secrets.newest()),
@@ -126,7 +129,8 @@ impl Secrets {
                 secrets.note(&peer).networks.insert(network.tag());
             }
         }
-        // The node stays in the network of a removed secret while members have yet to follow.
+        // The node stays in the network of a removed secret until the members have moved to the new
+        // secret.
         for network in secrets.removed() {
             let listed = match list(client, node, &network).await {
                 Err(error) if error.kind == FailKind::NotMember => continue,
@@ -135,7 +139,7 @@ impl Secrets {
             let newest = secrets.newest().tag();
             for peer in listed {
                 let member = secrets.note(&peer);
-                // A member that has followed and then stopped leaves a stale entry there.
+                // Ignore the stale entry of a member that moved to the new secret and then stopped.
                 if !member.is_live() && !member.saved.contains(&newest) {
                     member.networks.insert(network.tag());
                 }
@@ -157,9 +161,9 @@ impl Secrets {
         }
     }
 
-    /// Counts the nodes that were live `before` as live, although their network may have been left,
-    /// unless they have departed since.
-    pub(crate) fn expecting(mut self, before: Option<&Self>) -> Self {
+    /// Marks the nodes that were live in `before` as still live, unless they have departed since.
+    /// The local node may have left the old secret's network, and would then no longer list them.
+    pub(crate) fn with_previously_live(mut self, before: Option<&Self>) -> Self {
         let members = before.iter().flat_map(|it| &it.members);
         for (id, old) in members.filter(|(id, it)| it.is_live() && !self.departed.contains(*id)) {
             self.members.entry(*id).or_insert_with(|| old.clone()).networks.extend(&old.networks);
@@ -212,7 +216,7 @@ impl Secrets {
         &self.networks[self.networks.len() - 1].0
     }
 
-    /// Returns whether tickets carry the newest secret.
+    /// Returns whether the newest secret is the one in use, which tickets carry.
     pub(crate) fn is_newest_used(&self) -> bool {
         self.networks.last().is_some_and(|(_, state)| *state == SecretState::Used)
     }
@@ -235,7 +239,7 @@ impl Secrets {
     }
 
     fn lacks(&self, id: &PublicKey, member: &Member) -> bool {
-        !member.saved.contains(&self.newest().tag()) && self.may_know(id)
+        !member.saved.contains(&self.newest().tag()) && self.is_entitled_to_newest(id)
     }
 
     /// Describes the live nodes that a completed change has not reached, if any.
@@ -246,7 +250,7 @@ impl Secrets {
     }
 
     /// Returns whether a node is entitled to the newest secret.
-    fn may_know(&self, id: &PublicKey) -> bool {
+    fn is_entitled_to_newest(&self, id: &PublicKey) -> bool {
         if let Some(roster) = &self.roster {
             return roster.member(id, unix_now()).is_some();
         }
@@ -255,7 +259,8 @@ impl Secrets {
         })
     }
 
-    /// Describes the nodes that only the keyring still lists, if any.
+    /// Describes the nodes that the keyring lists but the local node has no announcement of.
+    /// Returns `None` if there are none, or if the network has a roster.
     pub(crate) fn unseen_notice(&self) -> Option<String> {
         let ids = self.names(|id, _| self.roster.is_none() && self.unseen.contains(id))?;
         Some(format!(
@@ -314,7 +319,7 @@ impl Secrets {
         lines
     }
 
-    /// Returns a node's label, and whether it is gone.
+    /// Returns a node's label, followed by ", gone" unless the node is live.
     pub(crate) fn label_with_state(&self, id: &PublicKey) -> String {
         let is_live = self.members.get(id).is_some_and(Member::is_live);
         self.label(id) + if is_live { "" } else { ", gone" }
@@ -337,7 +342,7 @@ impl Secrets {
         nodes: &BTreeSet<PublicKey>,
     ) -> (BTreeSet<PublicKey>, bool) {
         let there = self.members.iter().filter(|(id, it)| nodes.contains(*id) && it.is_live());
-        let asked = there.take(MAX_ASKED).map(async |(id, member)| {
+        let asked = there.take(MAX_QUERIED).map(async |(id, member)| {
             Some((*id, self.ask_member(client, member).await.ok()?.operators.contains(&operator)))
         });
         let told: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
@@ -345,11 +350,12 @@ impl Secrets {
         (distrusting, told.iter().any(|(_, trusts)| *trusts))
     }
 
-    /// Queries the nodes that lack the newest secret for the reason, with the secrets of `by`.
+    /// Queries the nodes that lack the newest secret, and returns the reason for each. The queries
+    /// authenticate with the secrets in `by`.
     pub(crate) async fn reasons(&self, client: &Client, by: &Self) -> Vec<(PublicKey, String)> {
-        let keyring = self.keyring.as_deref().filter(|it| holds(Some(it), self.newest()));
+        let keyring = self.keyring.as_deref().filter(|it| has_secret_of(Some(it), self.newest()));
         let operator = keyring.map(|keyring| keyring.operator);
-        let asked = self.lacking().into_iter().take(MAX_ASKED).map(async |id| {
+        let asked = self.lacking().into_iter().take(MAX_QUERIED).map(async |id| {
             let member = &self.members[&id];
             match member.networks.contains(&self.newest().tag()) {
                 true => (id, UNSAVED.to_owned()),
@@ -359,8 +365,8 @@ impl Secrets {
         join_all(asked).await
     }
 
-    /// Queries a member under its newest secret, because under an older one it responds only to
-    /// known nodes.
+    /// Queries a member for its keyring, using the newest secret that the member has. Under an
+    /// older secret, a member responds only to nodes that it knows.
     async fn ask_member(&self, client: &Client, member: &Member) -> Result<ToldKeyring, AskError> {
         let (live, removed) = (self.networks.iter().map(|(it, _)| it), self.removed());
         let network = live.rev().chain(&removed).find(|it| member.networks.contains(&it.tag()));
@@ -369,7 +375,8 @@ impl Secrets {
     }
 }
 
-/// Lists the node's table of one secret. A proof of one secret reveals nothing about the others.
+/// Lists the node's table for the network of one secret. The request proves only that secret, so
+/// the response reveals nothing about the other networks.
 async fn list(
     client: &Client,
     node: &Session,
@@ -398,7 +405,8 @@ fn explain(work: Unfinished) -> &'static str {
     }
 }
 
-/// Explains a missing secret. `operator` added the secret; `None` if it came from the settings.
+/// Explains why a node lacks the new secret. `operator` is the key that added the secret, or `None`
+/// if the secret came from the settings.
 fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> String {
     match (told, operator) {
         (Err(error), _) if error.kind == FailKind::Unsupported => {
@@ -422,7 +430,7 @@ pub(crate) fn only(network: &Network) -> Network {
 }
 
 /// Returns whether the keyring has this network's secret, in any state.
-fn holds(keyring: Option<&Keyring>, network: &Network) -> bool {
+fn has_secret_of(keyring: Option<&Keyring>, network: &Network) -> bool {
     let secret = network.invitation().secret;
     keyring.is_some_and(|keyring| keyring.secrets.iter().any(|it| it.secret == secret))
 }

@@ -18,7 +18,8 @@ const BAR: &str = "{pos} of {len} nodes have the new secret";
 
 impl Operator {
     /// Waits until all live nodes have the newest secret, and reports any node without it. If the
-    /// old secret is already removed, `before` says which nodes were live.
+    /// old secret is already removed, `before` is the state before the change, which shows which
+    /// nodes to wait for.
     pub(crate) async fn wait_for_all(&self, before: Option<&Secrets>) -> Result<Exit> {
         let Some(secrets) = self.follow(before).await else {
             messages::failure(
@@ -61,9 +62,10 @@ impl Operator {
         let (mut last, mut session) = (None, None);
         loop {
             let started_at = Instant::now();
-            // The change is made, but may keep the node too busy to respond.
+            // The change has been applied, but may keep the node too busy to respond, so a failed
+            // poll is not an error.
             if let Ok(Some(secrets)) = timeout_at(deadline + GRACE, self.poll(&mut session)).await {
-                let secrets = last.insert(secrets.expecting(before));
+                let secrets = last.insert(secrets.with_previously_live(before));
                 let (n, n_lacking) = (secrets.n_holders(), secrets.lacking().len());
                 if n_lacking == 0 {
                     break;
@@ -74,7 +76,7 @@ impl Operator {
             if started_at >= deadline || Instant::now() >= deadline + GRACE {
                 break;
             }
-            // A slow node needs its time for the change itself.
+            // Poll a slow node less often, so that the polls don't delay its work on the change.
             let interval = POLL_INTERVAL.max(started_at.elapsed().min(GRACE));
             sleep_until(deadline.min(Instant::now() + interval)).await;
         }

@@ -17,7 +17,8 @@ use crate::{commands::node_state::absence, exit::CliError};
 
 /// Interval for checking `--max-peers` and updating the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Timeout of the query for gone peers. Origin: a guess; the node has just sent its table.
+/// Timeout of the query for gone peers. Origin: a guess. It can be short, because the queried node
+/// has just sent its table.
 const GONE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Search<'_> {
@@ -42,10 +43,11 @@ impl Search<'_> {
         let hosts = HostConfig { uses_system_dns: true, ..HostConfig::default() };
         let observer = Observer::join_with_hosts(self.endpoint.clone(), config, hosts);
         let observer = observer.await.context("can't join the network")?;
-        let (stopped_by, first) = self.hear_all(&observer, bootstrap).await;
+        let (stopped_by, first) = self.listen_until_joined(&observer, bootstrap).await;
         let mut entries = observer.entries();
         if let Some((first, addr)) = first.as_ref().filter(|_| settings.crawls) {
-            // The observer stays, because its endpoint has the addresses from mDNS and the DHT.
+            // Keep the observer running during the crawl, because its endpoint has the addresses
+            // from mDNS and the DHT.
             let mut seeds = self.start_nodes(&entries, bootstrap);
             seeds.sort_by_key(|it| it.id != addr.id);
             seeds.truncate(settings.limits.max_peers.get());
@@ -60,7 +62,7 @@ impl Search<'_> {
             _ if stopped_by.is_none() && observer.is_joining() => {
                 Verdict::Doubtful(StandingState::Joining.because("fetching the table"))
             }
-            // A listener needs no node that serves requests.
+            // The list came from gossip, so it is complete even if no node responded to a query.
             _ => Verdict::Complete,
         };
         let heard =
@@ -68,7 +70,7 @@ impl Search<'_> {
         let mut document = Document::of_gossip(header, &heard);
         let mut extras =
             Extras::of_announcements(heard.entries.iter().map(|entry| &entry.announcement));
-        // A listener has missed the departures.
+        // The listener joined after earlier departures were broadcast, so query a node for them.
         let gone = async {
             timeout(GONE_TIMEOUT, absence(self.client.clone(), first?.1)).await.ok()?.ok()
         };
@@ -79,16 +81,17 @@ impl Search<'_> {
         Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
     }
 
-    /// Listens, and continues while the listener or the source of its table is joining. Returns the
-    /// reason if it stops early, and that source unless time has run out.
-    async fn hear_all(
+    /// Listens until the table settles, and continues while the listener or the node that sent its
+    /// table is still joining. Returns the reason if it stopped early. Also returns that node,
+    /// unless there is none, time has run out or the command was interrupted.
+    async fn listen_until_joined(
         &mut self,
         observer: &Observer,
         bootstrap: &[EndpointAddr],
     ) -> (Option<StopReason>, Option<(StartNode, EndpointAddr)>) {
         let timeout = self.settings.limits.timeout;
         loop {
-            let stopped_by = self.hear(observer, self.started + timeout).await;
+            let stopped_by = self.listen_until_settled(observer, self.started + timeout).await;
             let has_time = matches!(stopped_by, None | Some(StopReason::MaxPeers));
             let source = self.start_nodes(&observer.entries(), bootstrap).into_iter().next();
             let Some(addr) = source.filter(|_| has_time) else { return (stopped_by, None) };
@@ -135,7 +138,11 @@ impl Search<'_> {
     }
 
     /// Waits for the table to settle. Returns the reason if it stops early.
-    async fn hear(&mut self, observer: &Observer, deadline: Instant) -> Option<StopReason> {
+    async fn listen_until_settled(
+        &mut self,
+        observer: &Observer,
+        deadline: Instant,
+    ) -> Option<StopReason> {
         let max_peers = self.settings.limits.max_peers.get();
         let mut settled = pin!(observer.settled());
         let mut polls = interval(POLL_INTERVAL);
@@ -148,7 +155,7 @@ impl Search<'_> {
                 },
                 _ = polls.tick() => match observer.entries().len() {
                     n if n > max_peers => return Some(StopReason::MaxPeers),
-                    // A crawl needs the other half of the time, and finds the rest.
+                    // Leave half of the timeout for the crawl, which finds the remaining peers.
                     1.. if self.settings.crawls && self.started.elapsed() >= self.settings.limits.timeout / 2 => return None,
                     n => self.progress.on_known(n),
                 },

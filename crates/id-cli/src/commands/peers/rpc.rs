@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{commands::node_state::absence, context::CLOSE_TIMEOUT, output::Format};
 
-/// How long a finished crawl waits for the list of gone peers. Origin: a guess; it was requested at
-/// the start.
+/// How long a finished crawl waits for the list of gone peers. Origin: a guess. It can be short,
+/// because the request was sent when the crawl started.
 const GONE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Search<'_> {
@@ -34,14 +34,16 @@ impl Search<'_> {
     ) -> Result<Outcome> {
         let (settings, started) = (self.settings, self.started);
         let session = first.and_then(StartNode::session);
-        // Another machine's node could direct the crawl at any local address.
+        // Take peer paths only from this machine's node. A remote node could use them to direct the
+        // crawl at any address on the local network.
         let local = session.filter(|_| settings.is_local);
         let prepared = async {
             if let Some(hubs) = session.and(Hubs::of(&self.endpoint)) {
                 hubs.discover(&self.endpoint, seeds, &settings.limits).await;
             }
             let local = local?;
-            // Other formats describe the crawl's own connections.
+            // Only the table shows the node's routes. The other formats describe the crawl's own
+            // connections.
             let routes = (settings.format == Format::Table).then(|| local.peer_routes(None));
             let (paths, routes) = tokio::join!(local.peer_paths(), OptionFuture::from(routes));
             Some((paths.unwrap_or_default(), routes.and_then(Result::ok)))
@@ -62,7 +64,8 @@ impl Search<'_> {
         if let ([seed], true) = (seeds, self.settings.trusts_seed) {
             crawler = crawler.trust(seed.id);
         }
-        // A resumed crawl would never ask again for the short table.
+        // Don't use the journal if the start node's table is incomplete. A resumed crawl would
+        // reuse that response instead of querying the node again.
         let is_short = first
             .map(StartNode::verdict)
             .is_some_and(|it| it.is_joining() || it.standing().is_some() && seeds.len() == 1);
@@ -77,14 +80,16 @@ impl Search<'_> {
         }
         let mut report = crawl.finish().await;
         (report.limits.timeout, report.duration) = (limits.timeout, report.duration + waited);
-        // The node may since have detected the failure of a peer that didn't respond.
-        if report.peers.iter().any(is_missed) {
+        // Query the gone peers again, because the node may by now have detected the failure of a
+        // peer that didn't respond to the crawl.
+        if report.peers.iter().any(is_announced_but_failed) {
             asked = self.query_gone_peers(seeds);
         }
         let time_left = limits.timeout.saturating_sub(started.elapsed());
         let client = self.client.clone().with_timeout(time_left.min(limits.connect_timeout));
         let mut verdict = Verdict::of_crawl(&report, &client, seeds, first).await;
-        // If no peer is dialled, only the node's states tell which peers are up.
+        // If no peer is dialled, only the peer states that the node reports show which peers are
+        // up.
         let needs_states = settings.is_local
             && limits.max_depth == Depth::Hops(0)
             && verdict.is_complete()
@@ -94,14 +99,16 @@ impl Search<'_> {
             Ok(Some(Ok(result))) => result,
             _ => Err(AskError::new(FailKind::Timeout, "no states of the peers in time")),
         };
-        // An earlier release has no states, and a rate limit says nothing against the list.
+        // Without the states the list is incomplete, with two exceptions: the node runs an earlier
+        // release that doesn't report them, or it has only rate-limited the request.
         if let Some(error) = absence.as_ref().err().filter(|_| needs_states)
             && !matches!(error.kind, FailKind::Unsupported | FailKind::Busy)
         {
             verdict = Verdict::Truncated(error.clone());
         }
         let absence = absence.ok();
-        // Peers that miss the close time out by themselves.
+        // Don't wait long: a peer that misses the close drops the connection after its idle
+        // timeout.
         let _ = timeout(CLOSE_TIMEOUT, endpoints.close()).await;
         let mut document = Document::of_crawl(header, &report);
         let mut extras = Extras::of_crawl(&report);
@@ -201,7 +208,7 @@ fn show_routes(document: &mut Document, routes: &[PeerRoute]) {
     }
 }
 
-fn is_missed(peer: &CrawledPeer) -> bool {
+fn is_announced_but_failed(peer: &CrawledPeer) -> bool {
     peer.announcement.is_some() && matches!(peer.status, PeerStatus::Failed { .. })
 }
 

@@ -40,15 +40,16 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
     }
     // If no node responded, the timeout needs no separate warning.
     let stopped = stopped_by(outcome).filter(|_| exit != Exit::NoSource);
-    let stopped = stopped.map(|reason| early_end(reason, &document.crawl.limits));
+    let stopped = stopped.map(|reason| early_stop_warning(reason, &document.crawl.limits));
     let joining =
         outcome.verdict.is_joining().then(|| "the node is still joining its network".to_owned());
     let warnings = joining
         .into_iter()
         .chain(stopped)
         .chain(rejections(&document.summary))
-        .chain(barren(document));
-    let warnings = warnings.chain(left_out(document)).chain(namesakes(outcome, wanted));
+        .chain(sole_source_warnings(document));
+    let warnings =
+        warnings.chain(omitted_edges_warning(document)).chain(namesakes(outcome, wanted));
     warnings.for_each(|warning| stderr::warning(&warning));
     match exit {
         Exit::NoSource => report_no_source(outcome),
@@ -61,12 +62,14 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
     exit
 }
 
-/// Returns the reason why the search ended early. The wait for a joining node ends by the timeout.
+/// Returns the reason why the search ended early. A node that is still joining counts as a timeout,
+/// because the wait for it has expired.
 fn stopped_by(outcome: &Outcome) -> Option<StopReason> {
     outcome.stopped_by.or(outcome.verdict.is_joining().then_some(StopReason::Timeout))
 }
 
-/// Returns how to find peers beyond the local network, if that may be why some are missing.
+/// Returns advice on finding peers beyond the local network, if peers may be missing because the
+/// search was limited to it.
 fn reach_advice(outcome: &Outcome, settings: &PeersSettings) -> Option<String> {
     let peers = &outcome.document.peers;
     if let Some(dir) = &settings.local_dir {
@@ -82,13 +85,13 @@ fn reach_advice(outcome: &Outcome, settings: &PeersSettings) -> Option<String> {
     })
 }
 
-/// The caller's conditions.
+/// The conditions that the list must meet, from `--min-peers`, `--tag` and `--expect`.
 #[derive(Debug, Clone, Copy, Default)]
 struct Wanted<'a> {
     min_peers: usize,
     /// The tags that a peer needs to count towards that minimum.
     tags: &'a [TagFilter],
-    /// Names and id prefixes.
+    /// The names and id prefixes of the peers that must be up.
     expected: &'a [String],
 }
 
@@ -129,7 +132,8 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) ->
     partial.into_iter().chain(too_few).chain(missing).chain(disagreed).collect()
 }
 
-/// Describes each expected name that is up, but under another id than before.
+/// Returns a warning for each expected name that is up, but that a gone peer with another id also
+/// had.
 fn namesakes(outcome: &Outcome, wanted: Wanted<'_>) -> Vec<String> {
     let absence = outcome.extras.absence.iter();
     let gone: Vec<_> = absence.flat_map(|it| it.gone.iter().chain(&it.replaced)).collect();
@@ -214,7 +218,7 @@ fn counts(document: &Document, extras: &Extras, only: &PeerFilter) -> String {
     format!("{}, selected from {n_all} ({time:.1} s)", count(&document, &extras))
 }
 
-fn early_end(reason: StopReason, limits: &LimitsInfo) -> String {
+fn early_stop_warning(reason: StopReason, limits: &LimitsInfo) -> String {
     match reason {
         StopReason::MaxPeers => {
             format!("stopped: there are more than --max-peers {}", limits.max_peers)
@@ -237,7 +241,7 @@ fn rejections(summary: &Summary) -> Option<String> {
     (!faults.is_empty()).then(|| format!("rejected announcements: {}", faults.join(", ")))
 }
 
-fn left_out(document: &Document) -> Option<String> {
+fn omitted_edges_warning(document: &Document) -> Option<String> {
     let n = document.n_edges_left_out();
     (n > 0).then(|| format!("{n} edges over the limit are left out"))
 }
@@ -245,10 +249,11 @@ fn left_out(document: &Document) -> Option<String> {
 /// Maximum number of peers named in warnings. Origin: readability.
 const MAX_NAMED: usize = 5;
 
-/// Warns of peers whose exclusively listed peers nearly all failed, the worst first.
+/// Returns a warning for each peer that was the only source of some entries, if nearly all of the
+/// queried ones failed to respond. The peer with the most failures comes first.
 ///
 /// This is not proof of forgery: an honest node whose network died looks the same.
-fn barren(document: &Document) -> Vec<String> {
+fn sole_source_warnings(document: &Document) -> Vec<String> {
     let alone = |peer: &Peer| Some((short_id(&peer.node_id).to_owned(), peer.told?.alone?));
     let mut barren: Vec<_> =
         document.peers.iter().filter_map(alone).filter(|(_, alone)| alone.is_barren).collect();
@@ -448,11 +453,11 @@ mod tests {
 
     #[test]
     fn sole_source_of_failed_peers_is_reported() {
-        let said = barren(&samples::partial());
+        let said = sole_source_warnings(&samples::partial());
         let expected =
             "8139770ea8 listed 17 peers that no other node listed; 16 of the 16 queried failed";
         assert_eq!(said, [expected]);
-        assert!(barren(&samples::complete()).is_empty());
+        assert!(sole_source_warnings(&samples::complete()).is_empty());
     }
 
     #[test]
@@ -460,7 +465,7 @@ mod tests {
         let mut document = samples::partial();
         let barren_peer = document.peers[0].clone();
         document.peers.extend(std::iter::repeat_n(barren_peer, 9));
-        let said = barren(&document);
+        let said = sole_source_warnings(&document);
         assert_eq!(said.len(), MAX_NAMED + 1);
         assert_eq!(said[MAX_NAMED], "so did 5 more: see `told` in the JSON output");
     }

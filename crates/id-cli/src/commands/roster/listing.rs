@@ -221,7 +221,7 @@ impl<'a> Listing<'a> {
             Some(_) => format!("by {by}, renewed {age} ago"),
             None => format!("{age} ago by {by}"),
         };
-        // JSON keeps its word for a member that is lost or has left.
+        // The table shows the precise state, such as lost or left, where JSON reports `offline`.
         let state = self.presence.state(id).filter(|_| info.node.state != "up");
         row(&NodeInfo { state: state.unwrap_or(info.node.state), ..info.node }, role, time)
     }
@@ -248,7 +248,8 @@ impl<'a> Listing<'a> {
         .collect()
     }
 
-    /// Returns the invitations that admit nodes, or whose members could be removed with them.
+    /// Returns the open invitations, and the expired ones that still have members, because those
+    /// members can be revoked together with their invitation.
     fn invitations(&self) -> impl Iterator<Item = (&'a PublicKey, &'a Invite)> {
         self.roster.invitations().iter().filter(|(_, it)| match it.state(self.now) {
             InviteState::Open => true,
@@ -288,7 +289,8 @@ fn row(node: &NodeInfo<'_>, role: &str, time: String) -> Vec<String> {
     vec![name, short_id(&node.node_id).to_owned(), state, role.to_owned(), time]
 }
 
-/// Formats a Unix time that a record claims.
+/// Formats a Unix time from a roster record. Its author can claim any time, so it is clamped to the
+/// year 9999.
 fn timestamp(secs: u64) -> String {
     const END_OF_9999: u64 = 253_402_300_799;
     generated_at(UNIX_EPOCH + Duration::from_secs(secs.min(END_OF_9999)))

@@ -1,4 +1,4 @@
-//! The warnings of `members` about what time does to a roster.
+//! The warnings of `members` about expiring invitations and expired leases.
 
 use id_client::id_proto::{Keyring, SecretState};
 use id_node::roster::{Expiring, Roster};
@@ -14,8 +14,9 @@ pub(super) fn warn_of_expiry(roster: &Roster) {
     }
 }
 
-/// Warns if the secret is older than the end of a lease. `saved` is the node's own copy of the roster,
-/// which alone remembers such leases.
+/// Warns if a member's lease has ended since the secret was last replaced, because that former
+/// member still holds the secret. `saved` must be the roster in the node's data directory, the only
+/// copy that retains expired leases.
 pub(super) fn warn_of_former_members(saved: &Roster, keyring: &Keyring) {
     let n_former =
         saved.lapsed(unix_now()).values().filter(|end| **end > replaced_at(keyring)).count();
@@ -30,8 +31,8 @@ pub(super) fn warn_of_former_members(saved: &Roster, keyring: &Keyring) {
     }
 }
 
-/// Returns the Unix time since which only the newest secret is valid. A keyring's version is the time
-/// of its signature, in milliseconds.
+/// Returns the Unix time since which only the newest secret is valid, or 0 if an older one is still
+/// valid. A keyring's version is the time of its signature, in milliseconds.
 fn replaced_at(keyring: &Keyring) -> u64 {
     let first_valid = keyring.secrets.iter().position(|it| it.state != SecretState::Removed);
     let is_newest = first_valid.is_some_and(|at| at + 1 == keyring.secrets.len());

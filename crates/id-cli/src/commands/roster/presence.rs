@@ -1,4 +1,4 @@
-//! What the local node knows of the members that it does not list as live.
+//! The states of the members that the local node does not list as live.
 
 use anyhow::Result;
 use id_client::{
@@ -46,18 +46,21 @@ impl Presence {
         }
     }
 
-    /// Returns the state of a member that is not live, if the node knows more than that.
+    /// Returns the state of a member that is not live: the one that the node reports, or out of
+    /// reach if the node's standing keeps it from observing members. Returns `None` if neither
+    /// applies.
     pub(super) fn state(&self, member: &PublicKey) -> Option<&'static str> {
         let is_blind = self.verdict.standing().is_some_and(|it| it.state != StandingState::Expired);
         let known = self.absence.how_gone(&member.to_string());
         known.or(is_blind.then_some(PeerState::OutOfReach.as_str()))
     }
 
-    /// Reports that the states cannot be trusted, and returns the exit code for that.
+    /// Reports if the members' states are unreliable, and returns the exit code for that case.
     pub(super) fn report_doubt(&self) -> Option<Exit> {
         match &self.verdict {
             Verdict::Complete => None,
-            // Every command for the roster ends with that message.
+            // Every roster command reports a lost membership when it ends, so don't report it
+            // twice.
             Verdict::Doubtful(standing) if standing.state.is_out() => None,
             verdict if verdict.is_joining() => {
                 stderr::warning("the node is still joining its network");

@@ -30,7 +30,7 @@ pub(super) struct Rounds {
     healths: Healths,
     tally: Tally,
     /// Whether events were missed since the round began.
-    is_behind: bool,
+    has_missed_events: bool,
 }
 
 /// The counts of the current round.
@@ -50,7 +50,7 @@ impl Rounds {
             view: View::default(),
             healths: Healths::default(),
             tally: Tally::default(),
-            is_behind: false,
+            has_missed_events: false,
         }
     }
 
@@ -59,7 +59,7 @@ impl Rounds {
         let outdated = self.view.take_outdated();
         self.schedule.invalidate(&outdated.iter().filter_map(|id| id.parse().ok()).collect());
         self.tally = Tally { began: now, ..Tally::default() };
-        self.is_behind = false;
+        self.has_missed_events = false;
         self.schedule.past(now)
     }
 
@@ -89,7 +89,7 @@ impl Rounds {
         (document, extras): (&Document, &Extras),
         reached: Reached,
     ) -> Vec<News> {
-        // The document also says so if the node is still joining after a restart.
+        // The document also reports a timeout if the node is still joining after a restart.
         let is_cut_short = document.crawl.stopped_by == Some(StopReason::Timeout.as_str());
         let (failures, extent) = match (reached, is_cut_short) {
             (Reached::NoNode, _) => (Failures::Inconclusive, None),
@@ -107,21 +107,22 @@ impl Rounds {
         news
     }
 
-    /// Takes a `service` event of the first seed, and returns it if it is new.
+    /// Processes a `service` event of the first seed, and returns it unless it is already known.
     pub(super) fn on_service(&mut self, event: ServiceHealth, now: Duration) -> Option<News> {
         self.healths.on_event(event, now)
     }
 
     /// Makes the next round due, because events of the first seed were missed.
     pub(super) fn on_missed(&mut self) {
-        self.is_behind = true;
+        self.has_missed_events = true;
     }
 
-    pub(super) fn is_behind(&self) -> bool {
-        self.is_behind
+    pub(super) fn has_missed_events(&self) -> bool {
+        self.has_missed_events
     }
 
-    /// Takes the gone peers of the first seed, during or between rounds, and returns the changes.
+    /// Processes the gone peers that the first seed reports, during or between rounds, and returns
+    /// the changes.
     pub(super) fn on_gone(&mut self, absence: &Absence) -> Vec<News> {
         let ids = absence.all().map(|peer| peer.node_id.clone());
         let went = self.view.on_absent(ids.collect());
@@ -139,6 +140,10 @@ impl Rounds {
 
     /// Returns the start time of the next round.
     pub(super) fn next(&self) -> Duration {
-        if self.is_behind { self.tally.began } else { self.schedule.next_round(self.tally.began) }
+        if self.has_missed_events {
+            self.tally.began
+        } else {
+            self.schedule.next_round(self.tally.began)
+        }
     }
 }

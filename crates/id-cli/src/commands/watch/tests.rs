@@ -77,7 +77,7 @@ impl Watcher {
         Seen { news, asked: asked.iter().map(|id| network.index_of(id).unwrap()).collect() }
     }
 
-    /// Takes the `gone` peers of peer 0.
+    /// Simulates peer 0 reporting the `gone` peers as lost, and returns the changes.
     fn report(&mut self, network: &MemoryNetwork, gone: &[usize]) -> Vec<String> {
         let (mut absence, now) = (Absence::default(), SystemTime::UNIX_EPOCH);
         for peer in gone {
@@ -187,7 +187,7 @@ async fn two_failures_remove_peer_until_it_responds() {
 
 #[tokio::test]
 async fn unlisted_peer_is_removed_despite_cache() {
-    // 1 and 2 know each other, so 2 is named by an answer of the past.
+    // Peers 1 and 2 know each other, so the cached response of peer 1 still lists peer 2.
     let network = MemoryNetwork::new(3, [(0, 1), (0, 2), (1, 2), (2, 1), (1, 0), (2, 0)]);
     let left = MemoryNetwork::new(3, [(0, 1), (1, 0)]).with(2, Behaviour::Refuses);
     let mut watcher = Watcher::new(&network);
@@ -201,7 +201,7 @@ async fn unlisted_peer_is_removed_despite_cache() {
     assert_eq!(news, ["~2 depth", "-2 refused"]);
 }
 
-/// When `watch` learns of a change of the gone peers of its start node.
+/// The time at which `watch` learns that its start node's list of gone peers has changed.
 #[derive(Debug, Clone, Copy)]
 enum Told {
     /// The node is on another machine.
@@ -231,8 +231,9 @@ fn mesh(n: usize) -> MemoryNetwork {
     MemoryNetwork::new(3, (0..n * n).map(move |i| (i / n, i % n)))
 }
 
-/// Peer 2 runs, is dead but listed, and is lost, each for a number of rounds. Then it is forgotten,
-/// and later restarts. Returns the additions and removals before and after the restart.
+/// Simulates a crash of peer 2 in three phases of `n_rounds` each: it runs, it is dead but still
+/// listed, and it is reported lost. Then it is forgotten, and later restarts. Returns the additions
+/// and removals before and after the restart.
 async fn crash(mut watcher: Watcher, told: Told, n_rounds: [usize; 3]) -> [Vec<String>; 2] {
     let all = mesh(3);
     let (dead, dropped) =
