@@ -1,4 +1,4 @@
-//! The parts of the program.
+//! The components of the `id-node` binary: its subcommands, logging, signals and reloading.
 
 pub(crate) mod change;
 #[cfg(feature = "dht")]

@@ -95,8 +95,8 @@ pub mod terminal {
         takes_escapes(stream) && env::var_os("NO_COLOR").is_none_or(|wish| wish.is_empty())
     }
 
-    /// The modules of `id_discovery` in earlier releases, by the layer that they moved into under
-    /// the same name.
+    /// The top-level modules of `id_discovery` in earlier releases that kept their names, grouped
+    /// by the parent module that now contains them.
     const MOVED: [(&str, &[&str]); 4] = [
         ("core", &["membership", "overlay"]),
         ("net", &["address_book", "interfaces", "relays"]),
@@ -118,7 +118,8 @@ pub mod terminal {
         added.chain([filter.to_owned()]).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the directive for the current path of code that has moved within or out of `id_node`.
+    /// Rewrites a log directive that names a module of an earlier release to that module's current
+    /// path in `id_discovery`.
     fn current_directive(directive: &str) -> Option<String> {
         let rest = directive.strip_prefix("id_node").or(directive.strip_prefix("id_discovery"))?;
         let path = rest.strip_prefix("::").unwrap_or_default();

@@ -51,14 +51,21 @@ impl Node {
     /// Fails if the configuration is invalid. Unreachable peers are not an error.
     pub async fn spawn(endpoint: Endpoint, config: NodeConfig) -> Result<Self, NodeError> {
         let secrets = SecretSettings::of(config.network.clone());
-        Self::start(endpoint, config, Tags::default(), secrets, HostConfig::default(), alone(true))
-            .await
+        Self::start(
+            endpoint,
+            config,
+            Tags::default(),
+            secrets,
+            HostConfig::default(),
+            serve_discovery_only(true),
+        )
+        .await
     }
 
     /// Starts a node like [`Node::spawn`], with `tags` in its first announcement.
     ///
-    /// The endpoint must have no hooks: request connections take a path that needs half the packets
-    /// and bypasses hooks.
+    /// The endpoint must have no hooks, because the node accepts request connections by a faster
+    /// path that needs half the packets and bypasses hooks.
     ///
     /// # Errors
     ///
@@ -69,7 +76,15 @@ impl Node {
         tags: Tags,
     ) -> Result<Self, NodeError> {
         let secrets = SecretSettings::of(config.network.clone());
-        Self::start(endpoint, config, tags, secrets, HostConfig::default(), alone(false)).await
+        Self::start(
+            endpoint,
+            config,
+            tags,
+            secrets,
+            HostConfig::default(),
+            serve_discovery_only(false),
+        )
+        .await
     }
 
     /// Starts a node like [`Node::spawn_without_hooks`], in the networks of `secrets` instead of
@@ -85,7 +100,15 @@ impl Node {
         tags: Tags,
         secrets: SecretSettings,
     ) -> Result<Self, NodeError> {
-        Self::start(endpoint, config, tags, secrets, HostConfig::default(), alone(false)).await
+        Self::start(
+            endpoint,
+            config,
+            tags,
+            secrets,
+            HostConfig::default(),
+            serve_discovery_only(false),
+        )
+        .await
     }
 
     /// Starts a node like [`Node::spawn_in`], with the settings that contain host names.
@@ -101,7 +124,7 @@ impl Node {
         secrets: SecretSettings,
         hosts: HostConfig,
     ) -> Result<Self, NodeError> {
-        Self::start(endpoint, config, tags, secrets, hosts, alone(false)).await
+        Self::start(endpoint, config, tags, secrets, hosts, serve_discovery_only(false)).await
     }
 
     /// Starts a node like [`Node::spawn_with_hosts`], with services if its network is private.
@@ -152,14 +175,16 @@ impl Node {
         Ok((Self { _relay: relaying, ..node }, services))
     }
 
-    /// Has the status say why the node is no hub.
+    /// Records why the relay failed to start, so that the status explains why the node is not a
+    /// hub.
     #[cfg(feature = "program")]
     #[doc(hidden)]
     pub fn report_relay_error(&self, error: &std::io::Error) {
         self.discovery.reader().responder().hubs.report_relay_error(error.to_string());
     }
 
-    /// Records the handshake of the enrolment, which spares a hub another proof of its address.
+    /// Records the address at which the sponsor completed a handshake during enrolment. If the
+    /// sponsor is a hub, that address then needs no second verification.
     #[cfg(feature = "program")]
     pub(crate) fn report_sponsor(&self, (id, addr): id_discovery::daemon::enrolment::Sponsor) {
         self.discovery.reader().responder().routes.reached_at(id, addr);
@@ -422,12 +447,14 @@ impl Node {
 }
 
 /// Serves only the discovery protocols.
-fn alone(has_hooks: bool) -> impl FnOnce(&Discovery) -> Result<Acceptor, RegisterError> {
+fn serve_discovery_only(
+    has_hooks: bool,
+) -> impl FnOnce(&Discovery) -> Result<Acceptor, RegisterError> {
     move |discovery| discovery.serve_alone(has_hooks)
 }
 
-/// Time without a new peer after which the table counts as settled. Origin: longer than a sync, and
-/// than a broadcast through 1,000 nodes.
+/// Time without a new peer after which the table counts as settled. Origin: this is longer than a
+/// table sync takes, and longer than a broadcast takes to reach 1,000 nodes.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// A passive member of the gossip topic. It validates announcements as a node does, but neither
@@ -463,8 +490,15 @@ impl Observer {
         let hosts = HostConfig { advertise: Vec::new(), ..hosts };
         let secrets = SecretSettings::of(config.network.clone());
         Ok(Self {
-            node: Node::start(endpoint, config, Tags::default(), secrets, hosts, alone(true))
-                .await?,
+            node: Node::start(
+                endpoint,
+                config,
+                Tags::default(),
+                secrets,
+                hosts,
+                serve_discovery_only(true),
+            )
+            .await?,
         })
     }
 

@@ -32,9 +32,9 @@ use crate::{
     settings::{Change, Enrolment},
 };
 
-/// Timeout for the final close of the endpoint. Origin: too short to notice.
+/// Timeout for the final close of the endpoint. Origin: a user does not notice a delay this short.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
-/// Origin: that of the main thread on Linux.
+/// Stack size of the thread that runs the node. Origin: the main thread has this size on Linux.
 const STACK_SIZE: usize = 8 << 20;
 
 /// Runs the program with the arguments of this process.
@@ -108,7 +108,7 @@ fn with_settings(given: &Given, work: impl FnOnce(&Settings) -> Result<()>) -> E
     let settings = match Settings::new(given) {
         Ok(settings) => settings,
         Err(error) => {
-            // The log format in the configuration file is unknown.
+            // The settings failed to load, so use the log format from the flags or variables.
             logging::print_error(given.args.options.log_format.unwrap_or_default(), &error);
             return ExitCode::from(cli::EXIT_USAGE);
         }
@@ -155,7 +155,7 @@ fn run(settings: &Settings) -> Result<()> {
     run_after(settings, None)
 }
 
-/// Runs the node, which `sponsor` has just admitted.
+/// Runs the node. `sponsor` is the member that has just admitted it, if any.
 fn run_after(settings: &Settings, sponsor: Option<Sponsor>) -> Result<()> {
     let logger = Logger::install(settings.log_format, settings.live.log_level);
     cli::heap::keep_transfer_buffers();
@@ -169,8 +169,8 @@ fn run_after(settings: &Settings, sponsor: Option<Sponsor>) -> Result<()> {
     })
 }
 
-/// Runs the node on this thread, unless tokio's variable asks for workers. Waking a second thread
-/// costs more than most of a node's tasks.
+/// Runs the node on this thread, unless `TOKIO_WORKER_THREADS` requests worker threads. Waking a
+/// second thread costs more than running most of a node's tasks.
 fn run_tasks(settings: &Settings, sponsor: Option<Sponsor>, logger: &Logger) -> Result<()> {
     let mut builder = match std::env::var_os("TOKIO_WORKER_THREADS") {
         Some(_) => tokio::runtime::Builder::new_multi_thread(),
@@ -206,7 +206,7 @@ async fn run_node(settings: &Settings, sponsor: Option<Sponsor>, logger: &Logger
     let options = EndpointOptions {
         secret_key,
         bind: settings.bind,
-        // Peers will dial the previous port.
+        // Reuse the port of the previous run, because peers will dial it.
         preferred_port: data_dir.as_ref().and_then(|dir| dir.last_port()),
         relay: settings.relay.clone(),
     };
@@ -380,7 +380,8 @@ async fn serve_until_stopped(
 
 /// Reloads on each SIGHUP, and returns on a stop signal.
 async fn handle_signals(signals: &mut Signals, mut reloader: Reloader<'_>) {
-    // `config set` cannot reach a node that is starting.
+    // `config set` cannot signal a node that is still starting, so apply any change that it saved
+    // during the start.
     if reloader.is_outdated() {
         tokio::select! {
             () = reloader.reload() => {}

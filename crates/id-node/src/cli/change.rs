@@ -34,7 +34,7 @@ impl<'a> Plan<'a> {
         let dir =
             Settings::data_dir_of(&given).context("--ephemeral: such a node saves nothing")?;
         let plan = Self { change, given, dir };
-        // Without the lock, which would create the directory.
+        // Validate the change without taking the lock, because locking would create the directory.
         plan.apply(&in_last_network(&Saved::read(&plan.dir)?)?)?;
         Ok(plan)
     }
@@ -45,7 +45,8 @@ impl<'a> Plan<'a> {
         let current = update.current()?;
         let (changed, settings) = self.apply(&current)?;
         let (new, mut keys) = (&changed.saved, changed.keys());
-        // Rewriting the same values would only drop an editor's comments.
+        // If no value changes, don't rewrite the file, which would drop the comments that a user
+        // added.
         let is_needed = keys.is_empty() || !new.keys_changed_since(&current).is_empty();
         let is_changed = is_needed && new.text() != current.text() && update.write(new)?;
         let (response, path) = (request(&self.dir)?, new.path().display());
@@ -79,7 +80,8 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// Returns the keys for which a higher layer keeps the node from having what the change asks.
+    /// Returns the changed keys that have no effect, because a layer of higher precedence (flag,
+    /// variable or configuration file) sets another value.
     fn overridden(&self, changed: &Changed, response: &Response) -> Result<Vec<&'static str>> {
         let mut keys = changed.keys();
         let values = match response {
@@ -100,7 +102,8 @@ impl<'a> Plan<'a> {
         Ok(keys)
     }
 
-    /// Returns the validated change, and the node's settings after it, unless it is a repair.
+    /// Returns the validated change, and the node's settings after it. The settings are `None` if
+    /// they are still invalid after a repair, as defined by `is_repair`.
     fn apply(&self, current: &Saved) -> Result<(Changed, Option<Settings>)> {
         let changed = self.change.apply(current)?;
         let settings = match Settings::with_saved(&self.given, &changed.saved) {
@@ -128,7 +131,7 @@ pub(super) fn undo_if_refused(update: &Update, response: &Response) -> Result<()
     let Response::Reloaded(outcome, _) = response else { return Ok(()) };
     let Some(error) = &outcome.error else { return Ok(()) };
     let old = update.undo()?;
-    // Only clears the failure from the node's status.
+    // Reload again, only to clear the failed reload from the node's status.
     let _ = request(old.data_dir());
     bail!("the running node has refused the settings, so nothing is changed: {error}")
 }

@@ -47,7 +47,8 @@ pub(crate) enum Plan {
     Leave {
         path: PathBuf,
         is_confirmed: bool,
-        /// The data directory of a service that stays as it is.
+        /// The data directory of this machine's service, if the command leaves that service
+        /// unchanged.
         service: Option<PathBuf>,
     },
     /// The invitation contains the secret, and works as a bootstrap ticket.
@@ -61,7 +62,7 @@ pub(crate) struct Target {
     starts: bool,
     /// Whether the only operator of a network may leave it for another.
     is_confirmed: bool,
-    /// The relays of the invitation, unless the settings decide on relays.
+    /// The relays inherited from the invitation. `None` if the settings already choose the relays.
     inherited: Option<Relay>,
 }
 
@@ -124,10 +125,11 @@ impl Plan {
     }
 }
 
-/// Records that the data directory is meant for a private network, so that a failure does not lead a
-/// new node into the public one. `refusal` is the error of [`Plan::new`].
+/// Records that the data directory is meant for a private network, so that a new node does not join
+/// the public one after a failed enrolment. `refusal` is the error of [`Plan::new`].
 ///
-/// A refused command does not block a node that has run before, or whose ticket is a public one.
+/// If the command was refused, nothing is recorded for a node that has run before, or that was
+/// given a ticket of the public network.
 pub(crate) fn mark_pending(
     command: &Enrolment,
     given: &Given,
@@ -213,7 +215,8 @@ fn only_operator(stored: &Stored) -> String {
     )
 }
 
-/// Asks before the only operator leaves. Without a terminal, fails and advises `otherwise`.
+/// Prompts for confirmation before the only operator leaves. Without a terminal, fails with an
+/// error that suggests `otherwise`.
 fn confirm(stored: &Stored, otherwise: &str) -> Result<()> {
     ensure!(
         stdin().is_terminal() && stderr().is_terminal(),
@@ -235,11 +238,13 @@ impl Target {
         invitation: Option<&RosterInvitation>,
         is_wanted: impl Fn(&Stored) -> bool,
     ) -> Result<Self> {
-        // The roster keeps it, and an operator may change it there.
+        // The name is stored in the roster instead of the saved settings, and an operator may
+        // change it there.
         given.store_elsewhere("name");
         let stored = Settings::data_dir_of(given).and_then(|dir| Stored::read(&dir).ok());
-        // Without flags, a command is a plain start or a return, unless its invitation shows that it
-        // repeats an earlier one.
+        // A command without flags only starts the node or returns it to a network, so it keeps the
+        // saved settings. The exception is a command whose invitation shows that it repeats an
+        // earlier one.
         let is_repeated =
             stored.as_ref().zip(invitation).is_some_and(|(it, used)| join::may_have_used(it, used));
         if given.flags_to_save().is_empty() && !is_repeated {
@@ -260,8 +265,8 @@ impl Target {
         })
     }
 
-    /// Returns the node of a `join` that has no invitation, for the reason `why`. Only a member needs
-    /// none.
+    /// Returns the target of a `join` without an invitation; `why` explains why there is none.
+    /// Fails unless the node is already a member.
     fn of_member(given: &mut Given, args: &settings::Join, why: &str) -> Result<Self> {
         let dir = Settings::data_dir_of(given);
         let stored = dir.as_deref().map(Stored::read).transpose()?;
@@ -288,8 +293,9 @@ impl Target {
             || matches!(transition, Transition::Resume(from) if *from != self.path)
     }
 
-    /// Saves what a network implies, once on entering it. A repeated command, as after an upgrade,
-    /// thus opens no port and contacts no new relay.
+    /// Saves the default settings for a new network: `serve-relay` for its founder, or the relays
+    /// from the invitation. This happens only on entering the network, so a repeated command, as
+    /// after an upgrade, opens no port and contacts no new relay.
     fn save_defaults(&self, stored: &Stored) -> Result<()> {
         let operators = stored.roster.as_ref().map(Roster::operators).unwrap_or_default();
         let is_founder = stored.me.is_some_and(|me| operators.first() == Some(&me));
@@ -314,8 +320,9 @@ impl Target {
             ));
         }
         let after = Stored::read(&self.path)?;
-        // Two networks may have one topic. If a damaged directory of an earlier release cannot tell, its
-        // settings stay, since they may restrict access.
+        // Compare roster ids, because two networks may have the same topic. A damaged directory of
+        // an earlier release may have no roster id. If its topic matches, keep its settings, since
+        // they may restrict access.
         let may_be_same =
             before.roster_id().is_none() && before.roster_topic() == after.roster_topic();
         if before.roster_id() != after.roster_id() && !may_be_same {

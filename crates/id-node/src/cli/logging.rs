@@ -84,7 +84,7 @@ fn directives(level: LogLevel) -> &'static str {
 pub(crate) fn print_error(format: LogFormat, error: &anyhow::Error) {
     let error = without_tickets(&format!("{error:#}"));
     let line = match format {
-        LogFormat::Json => object("ERROR", "failed", &error),
+        LogFormat::Json => json_line("ERROR", "failed", &error),
         LogFormat::Auto | LogFormat::Text => format!("error: {error}"),
     };
     // If stderr is closed, the exit code still reports the failure.
@@ -101,7 +101,7 @@ pub(crate) fn set_note_format(format: LogFormat) {
 /// Prints the progress or the result of a subcommand, regardless of the log filter.
 pub(crate) fn note(message: &str) {
     let line = match NOTE_FORMAT.get() {
-        Some(LogFormat::Json) => object("INFO", "enrolment", message),
+        Some(LogFormat::Json) => json_line("INFO", "enrolment", message),
         _ => message.replace(char::is_control, " "),
     };
     let _ = writeln!(stderr().lock(), "{line}");
@@ -111,12 +111,12 @@ fn print_panic(panic: &PanicHookInfo<'_>) {
     let place = panic.location().map(|at| format!(" at {}:{}", at.file(), at.line()));
     let message = panic.payload_as_str().unwrap_or("no message");
     let line =
-        object("ERROR", "panic", &format!("panicked{}: {message}", place.unwrap_or_default()));
+        json_line("ERROR", "panic", &format!("panicked{}: {message}", place.unwrap_or_default()));
     let _ = writeln!(stderr().lock(), "{line}");
 }
 
 /// Formats a line like the JSON logger's, independently of the logger's filter and state.
-fn object(level: &str, event: &str, message: &str) -> String {
+fn json_line(level: &str, event: &str, message: &str) -> String {
     let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
     let fields = json!({ "event": event, "message": message });
     json!({ "timestamp": timestamp, "level": level, "fields": fields, "target": "id_node" })

@@ -10,16 +10,17 @@ use tracing::info;
 
 use crate::{Node, PeerEvent};
 
-/// The rate of lines about arrivals, and that about departures. Origin: a guess; a rack can fail at
-/// once, and journald allows 10,000 lines in 30 s.
+/// The rate limit of log lines, applied separately to arrivals and departures. Origin: a guess. A
+/// whole rack can fail at once, and journald allows 10,000 lines in 30 s.
 const RATE: Rate = Rate { burst: 100, gap: Duration::from_secs(1) };
-/// Time after the first omitted line at which their number is logged. Origin: a guess.
+/// Delay from the first omitted line until the number of omitted lines is logged. Origin: a guess.
 const SUMMARY_DELAY: Duration = Duration::from_secs(10);
 
 /// Logs the node's events. Never returns.
 pub(crate) async fn run(node: &Node) {
     let (mut events, started, mut limit) = (node.events(), Instant::now(), RateLimiter::default());
-    // `Back` also ends a suspicion, which is no join.
+    // Track suspected peers, because `Back` also reports a refuted suspicion, which must not be
+    // logged as a join.
     let mut suspects = BTreeSet::new();
     loop {
         let event = tokio::select! {
@@ -32,7 +33,8 @@ pub(crate) async fn run(node: &Node) {
         };
         let (peer, event, verb) = match event {
             Some(PeerEvent::Up(peer)) => (peer, "member_joined", "has joined"),
-            // A newcomer knows the members from its sponsor, so they are `Back` at first sight.
+            // A new member learns the others from the member that admitted it, so its first event
+            // for each is `Back` instead of `Up`.
             Some(PeerEvent::Back(peer)) if !suspects.remove(&peer.id) => {
                 (peer, "member_joined", "is up")
             }
@@ -63,7 +65,8 @@ pub(crate) async fn run(node: &Node) {
     }
 }
 
-/// Separate buckets keep the joins at the start of a large network from hiding a loss.
+/// A rate limiter for log lines. It has separate token buckets for arrivals and departures, so that
+/// the many joins at the start of a large network cannot suppress the line about a loss.
 #[derive(Debug, Default)]
 struct RateLimiter {
     arrivals: Bucket,

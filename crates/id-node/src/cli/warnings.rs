@@ -82,7 +82,8 @@ pub(crate) fn ignored_name(settings: &Settings, member: Option<&Member>) -> Opti
     })
 }
 
-/// Logs [`ignored_name`]. The name of an ephemeral member always differs, and cannot be changed.
+/// Logs [`ignored_name`], except for an ephemeral member, whose name on the roster always differs
+/// from its setting and cannot be changed.
 pub(crate) fn warn_of_ignored_name(settings: &Settings, node: &crate::Node) {
     let roster = node.roster();
     let member = roster.as_ref().and_then(|it| it.member(&node.id(), 0));

@@ -33,7 +33,8 @@ use tokio::{task::spawn_blocking, time::timeout};
 use super::{ServerState, connections::PermitBody};
 use crate::membership::{Entry, View};
 
-/// Maximum number of documents being rendered or sent. Origin: that of a full table is 60 MB.
+/// Maximum number of documents being rendered or sent. Origin: it bounds memory, as the document of
+/// a full table takes 60 MB.
 pub(super) const MAX_DOCUMENTS: usize = 8;
 /// Time that a request waits for a permit. Origin: a guess; shorter than a browser's timeout.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -226,7 +227,7 @@ impl<'a> Introductions<'a> {
     }
 
     fn depth(&self, entry: &Entry) -> u32 {
-        // The introducer is gone, or the chain is a cycle.
+        // A peer has no depth if its introducer is gone, or if its chain of introducers is a cycle.
         self.depths.get(&entry.node_id()).copied().unwrap_or(1)
     }
 

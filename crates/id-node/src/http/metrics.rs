@@ -1,7 +1,7 @@
 //! `/metrics`: the node's and iroh's metrics in OpenMetrics format.
 //!
-//! The node's are computed from the view on each request. Labels have a small, fixed set of values
-//! and never identify a peer.
+//! The node's metrics are computed from the view on each request. Labels have a small, fixed set of
+//! values and never identify a peer.
 
 use std::{
     sync::{

@@ -45,13 +45,13 @@ const ASSETS_PATH: &str = "/assets";
 /// Route pattern of the static assets.
 pub(super) const ASSETS_ROUTE: &str = "/assets/{name}";
 
-/// Maximum peers per page. Origin: measured; a browser renders 5,000 in 0.3 s, and a table may have
-/// 65,536.
+/// Maximum number of peers per page. Origin: a browser was measured to render 5,000 rows in 0.3 s,
+/// and a table may have 65,536 peers.
 const MAX_ROWS: usize = 10_000;
 
 /// Number of peers above which the page polls every two seconds instead of every second. Origin:
 /// such a network changes all the time, and a browser takes 0.1 s to replace 1,000 rows.
-const LARGE: usize = 1000;
+const SLOW_POLL_THRESHOLD: usize = 1000;
 
 /// Disables the htmx features that the content security policy forbids (eval, inline styles,
 /// fetched scripts), and its history cache, which would store megabytes. The settle delay is 0,
@@ -70,7 +70,7 @@ struct Context<'a> {
     members: Option<&'a Members>,
     /// This node's standing.
     standing: &'a Standing,
-    /// How to get a working hub, if the network has hubs and none relays for this node.
+    /// Advice on getting a working hub. Set if the network has hubs, but none relays for this node.
     hub_fault: Option<&'a str>,
     /// The id of this node.
     own: &'a str,
@@ -133,7 +133,7 @@ fn part(cx: &Context<'_>) -> Markup {
 fn peers(cx: &Context<'_>) -> Markup {
     let found = Matches::of(cx);
     let columns = rows::Columns::of(cx);
-    let poll_secs = if cx.document.peers.len() > LARGE { 2 } else { 1 };
+    let poll_secs = if cx.document.peers.len() > SLOW_POLL_THRESHOLD { 2 } else { 1 };
     html! {
         // Every request from this section includes the current text of the search box.
         section #peers tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url()) hx-include="#q"

@@ -150,7 +150,8 @@ pub(super) async fn targets(State(node): State<Arc<ServerState>>) -> Response {
         let why = "/targets requires a private network: anyone can join this one\n";
         return (StatusCode::FORBIDDEN, why).into_response();
     }
-    // Prometheus keeps its targets after an error.
+    // Respond with an error instead of a partial list, because Prometheus then keeps its previous
+    // targets.
     if node.responder().filled_table().await.is_err() {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node's table is still filling\n")
             .into_response();
@@ -165,7 +166,8 @@ pub(super) async fn targets(State(node): State<Arc<ServerState>>) -> Response {
 /// Returns this node, the live peers, and the missing ones, which Prometheus should report as down.
 /// Peers that left, or were replaced or revoked, are omitted.
 fn peers(view: &View, now: Duration) -> Vec<(SignedAnnouncement, PeerState)> {
-    // Labels that appear later would start a second time series.
+    // Skip peers whose large tags are still being fetched. Labels that appear later would start a
+    // second time series.
     let live = view.visible().map(|entry| &entry.announcement).chain([&view.own]);
     let live = live.map(|it| (it.clone(), PeerState::Here));
     let missing = stated(view, now)
@@ -192,7 +194,8 @@ fn target(
     let node_id = announcement.node_id.to_string();
     let addr = match addr {
         Some(addr) => addr.to_string(),
-        // The name never resolves (RFC 6761), so the peer is down without a scrape of any host.
+        // A `.invalid` name never resolves (RFC 6761), so Prometheus reports the peer as down
+        // without scraping any host.
         None if state == PeerState::Lost => format!("{}.invalid:{port}", &node_id[..10]),
         None => return None,
     };

@@ -1,16 +1,16 @@
-//! Decides which members an access rule denotes, as in `allow=` and `forward --on`. Sans-IO.
+//! Decides which members an access rule matches, as in `allow=` and `forward --on`. Sans-IO.
 
 use std::collections::BTreeSet;
 
 use id_discovery::daemon::{InviteState, Roster, name_key};
 use id_proto::{iroh_base::PublicKey, services::Principal};
 
-/// The names of a member.
+/// The attributes of a member that access rules can match.
 #[derive(Debug, Clone)]
 pub(super) struct Identity {
     pub(super) id: PublicKey,
     pub(super) name: Option<String>,
-    /// Whether the roster vouches that `name` denotes this member and no other.
+    /// Whether the roster guarantees that `name` refers to this member and no other.
     pub(super) is_vouched: bool,
     pub(super) invitation: Option<String>,
     pub(super) is_on_roster: bool,
@@ -28,7 +28,7 @@ impl Identity {
         }
     }
 
-    /// Returns whether one of `list` denotes this member. An empty list denotes all.
+    /// Returns whether an entry of `list` matches this member. An empty list matches every member.
     pub(super) fn is_among(&self, list: &[Principal]) -> bool {
         let is = |principal: &Principal| match principal {
             Principal::Node(id) => *id == self.id,
@@ -45,8 +45,8 @@ pub(super) fn is_same(name: Option<&str>, other: &str) -> bool {
     name.is_some_and(|name| name_key(name) == name_key(other))
 }
 
-/// Returns the entries of `list` that denote no member and no open invitation. Without a roster,
-/// only ids denote a node.
+/// Returns the entries of `list` that match no member and no open invitation. Without a roster,
+/// only node ids can match.
 pub(super) fn unmatched<'a>(
     roster: Option<&Roster>,
     list: &'a [Principal],

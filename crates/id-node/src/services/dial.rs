@@ -34,15 +34,17 @@ use super::{
     stream::QuicStream,
 };
 
-/// Timeout for opening a stream, over all instances. Origin: the timeout of a request.
+/// Timeout for opening a stream, including the attempts at all instances. Origin: it equals the
+/// timeout of a request.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of failing instances that are tried if none is up. Origin: a guess.
 const MAX_FAILING: usize = 3;
-/// Time without any response after which a connection gets no more streams: its peer has restarted,
-/// or stalled streams without frames fill its window. Origin:
-/// a guess; several round trips between continents.
+/// Time without any response after which a connection is not used for new streams. Either the peer
+/// has restarted, or stalled streams that use no framing have filled the connection's flow control
+/// window. Origin: a guess that allows for several round trips between continents.
 const STALE_AFTER: Duration = Duration::from_secs(2);
-/// Time for which a connection is kept for further streams. Origin: HTTP clients' usual minute.
+/// Time for which an idle connection is kept for further streams. Origin: HTTP clients usually keep
+/// theirs for a minute.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of connections that are kept. Origin: a guess.
 const MAX_LINKS: usize = 1024;
@@ -56,7 +58,7 @@ pub(super) struct Dialler {
 #[derive(Debug, Default)]
 struct Link {
     carrier: SetOnce<Result<Arc<Carrier>, Refusal>>,
-    /// The time of the first request since the last response.
+    /// The time of the first request since the last response, or `None` if there has been none.
     silent_since: Mutex<Option<Instant>>,
     used: Notify,
 }
@@ -102,8 +104,8 @@ pub(super) async fn any(
     }
 }
 
-/// Returns the hosts to try, in order, and whether their instances are up. If none is, it returns
-/// failing ones, which a request has checked again.
+/// Returns the hosts to try, in order, and whether their instances are up. If no instance is up,
+/// returns failing ones, because a request makes the host repeat its health check.
 fn candidates(
     directory: &Directory,
     service: &ServiceName,
@@ -195,8 +197,8 @@ async fn dial(shared: &Arc<Shared>, host: PublicKey) -> Result<Arc<Carrier>, Ref
 }
 
 impl Link {
-    /// Requests a stream, and returns it with whether it has frames. Returns `None` if the connection
-    /// has failed.
+    /// Requests a stream. Returns it, and whether the host has agreed to use framing on it. Returns
+    /// `None` if the connection has failed.
     async fn request(&self, service: &ServiceName) -> Option<Result<(QuicStream, bool), Refusal>> {
         let carrier = match self.carrier.wait().await {
             Ok(carrier) => carrier,

@@ -55,7 +55,7 @@ impl Directory {
         self.roster.as_ref().is_some_and(|it| it.member(&id, self.unix).is_none())
     }
 
-    /// Returns the unlisted live nodes whose announcement `matches`.
+    /// Returns the live nodes that are not on the roster, and whose announcement `matches`.
     pub(super) fn unlisted(&self, matches: impl Fn(&SignedAnnouncement) -> bool) -> Vec<PublicKey> {
         let ids = self.live().filter(|it| matches(it)).map(|it| it.node_id);
         ids.filter(|id| self.is_unlisted(*id)).collect()
@@ -69,18 +69,20 @@ impl Directory {
         Identity::in_roster(roster, id, self.unix)
     }
 
-    /// Returns the entries of `list` that denote no member and no open invitation.
+    /// Returns the entries of `list` that match no member and no open invitation.
     pub(super) fn unmatched<'a>(&self, list: &'a [Principal]) -> Vec<&'a Principal> {
         access::unmatched(self.roster.as_ref(), list, self.unix)
     }
 
-    /// Fails if `list` has names, but no roster vouches for any.
+    /// Fails if `list` has entries other than node ids, but the network has no roster to
+    /// authenticate them.
     pub(super) fn check_vouched(&self, list: &[Principal]) -> Result<(), Refusal> {
         let are_ids = list.iter().all(|it| matches!(it, Principal::Node(_)));
         (are_ids || self.roster.is_some()).then_some(()).ok_or(Refusal::NoRoster)
     }
 
-    /// Returns the live member with this id or name. Announced names count only without a roster.
+    /// Returns the live member with this id or name. Names come from the roster, or from
+    /// announcements if the network has none.
     pub(super) fn member(&self, name: &str) -> Result<&SignedAnnouncement, Refusal> {
         let id = match (name.parse(), &self.roster) {
             (Ok(id), _) => id,

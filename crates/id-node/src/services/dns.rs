@@ -33,11 +33,13 @@ use super::{Shared, directory::Directory, forward::ACCEPT_DELAY};
 
 /// Maximum length of a query, and of a UDP response to another machine. Origin: DNS Flag Day 2020.
 const MAX_DATAGRAM_LEN: usize = 1232;
-/// Maximum length of a UDP response on loopback. Origin: HAProxy's largest, in its older versions.
+/// Maximum length of a UDP response on loopback. Origin: older versions of HAProxy accept no larger
+/// response.
 const MAX_LOOPBACK_LEN: usize = 8192;
 /// Maximum number of instances in a response, chosen at random. Origin: their records fit into 64 KiB.
 const MAX_HOSTS: usize = 128;
-/// Maximum number of UDP queries in progress. Origin: a guess; they wait only for new addresses.
+/// Maximum number of UDP queries in progress. Origin: a guess. A query waits only while a new
+/// address is being verified.
 const MAX_QUERIES: usize = 256;
 /// Maximum number of TCP connections. Origin: a guess; dnsmasq's is 20.
 const MAX_CLIENTS: usize = 64;
@@ -64,8 +66,8 @@ pub(super) struct Server {
     sockets: Sockets,
     zone: Zone,
     addresses: Addresses,
-    /// Whether the node's list was in doubt at the last query.
-    was_in_doubt: AtomicBool,
+    /// Whether the node's peer list was possibly incomplete at the last query.
+    was_list_incomplete: AtomicBool,
 }
 
 impl Server {
@@ -77,7 +79,7 @@ impl Server {
             shared,
             sockets,
             zone,
-            was_in_doubt: AtomicBool::new(false),
+            was_list_incomplete: AtomicBool::new(false),
         }
     }
 
@@ -131,14 +133,16 @@ impl Server {
     ) -> Option<Vec<u8>> {
         let query = self.zone.parse(query)?;
         let found = match query.subject() {
-            Some(subject) => self.find_vouched(&query, subject, client).await,
+            Some(subject) => self.find_or_servfail(&query, subject, client).await,
             None => Found::Nothing,
         };
         query.respond(&found, udp)
     }
 
-    /// Denies no name while the node's list is in doubt, so that resolvers ask their next server.
-    async fn find_vouched(
+    /// Looks up `subject`. While the node's peer list may be incomplete, a negative or empty result
+    /// becomes SERVFAIL, so that resolvers try their next server. While the node is joining, every
+    /// result does.
+    async fn find_or_servfail(
         &self,
         query: &Query<'_>,
         subject: &Subject,
@@ -146,8 +150,9 @@ impl Server {
     ) -> Found {
         let directory = self.shared.directory();
         let doubt = self.shared.reader.responder().doubt(&directory.view);
-        // Probes that failed during an isolation say nothing about the members.
-        if self.was_in_doubt.swap(doubt.is_some(), Ordering::Relaxed) && doubt.is_none() {
+        // Discard the probe results once the list is complete again. Probes that failed while this
+        // node was isolated say nothing about the members.
+        if self.was_list_incomplete.swap(doubt.is_some(), Ordering::Relaxed) && doubt.is_none() {
             self.addresses.clear();
         }
         if doubt.as_ref().is_some_and(|it| it.is_joining()) {
@@ -176,7 +181,8 @@ impl Server {
         let is_usable = |ip: &IpAddr| !ip.is_loopback() || is_loopback(client);
         let answers =
             |ips: &[IpAddr]| ips.iter().any(|ip| is_usable(ip) && query.is_answered_by(*ip));
-        // An empty answer says that no member is reachable, so it must not rest on an open probe.
+        // An empty answer means that no member is reachable, so it must not be sent while a
+        // relevant probe is still running. Wait longer in that case, and then fail.
         for wait in [SHORT_WAIT, LONG_WAIT] {
             let lookups = members
                 .iter()
@@ -206,15 +212,16 @@ fn select(directory: &Directory, subject: &Subject) -> Result<Vec<(PublicKey, u1
         },
         Subject::Service(service, hosts) => {
             let mut healthy = directory.healthy(service, hosts.as_slice())?;
-            // The other backends are not at their member's address.
+            // Port 0 marks a backend with an address of its own, which clients cannot reach at the
+            // member's address.
             healthy.retain(|(_, port)| *port != 0);
             Ok(healthy)
         }
     }
 }
 
-/// Returns whether `name` is the parent of a member's, as `eu` is of `db.eu`. Denying it would deny
-/// that member too (RFC 8020).
+/// Returns whether `name` is the parent of a member's name, as `eu` is of `db.eu`. NXDOMAIN for the
+/// parent would imply that the member's name does not exist either (RFC 8020).
 fn has_names_below(directory: &Directory, name: &str) -> bool {
     let suffix = format!(".{name}");
     let mut names = directory.live().filter_map(|it| it.name.as_deref());

@@ -33,7 +33,8 @@ use super::{
     stream::{QuicStream, write_message},
 };
 
-/// Timeout for the handshake and the request. Origin: the timeout of a request.
+/// Timeout for the handshake and for receiving the request. Origin: it equals the timeout of other
+/// requests.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of programs that have not sent their request yet. Origin: a guess.
 const MAX_PENDING: usize = 512;
@@ -74,7 +75,8 @@ impl ProtocolHandler for Handler {
             result = self.serve(stream, caller, (&request, wants_handover)) => result,
             () = removed => Err(io::Error::other(Refusal::UnknownKey)),
         };
-        // Dropping the connection would close it with the code for success.
+        // Close explicitly after an error, because dropping the connection would close it with the
+        // code for success.
         Ok(result.inspect_err(|_| connection.close(1_u32.into(), b"aborted"))?)
     }
 }
@@ -134,7 +136,8 @@ impl Handler {
         channel.end_with(&last).await
     }
 
-    /// Sends all responses but the last, and returns the connection to join the stream to, if any.
+    /// Performs a request, and sends all of its responses except the last. Returns the upstream
+    /// connection that the caller must splice to the stream, if any.
     async fn perform(
         &self,
         output: &mut Output<'_>,
@@ -185,9 +188,10 @@ impl Handler {
         Ok(())
     }
 
-    /// Waits while a node that has just started fetches its table. Fails if it is no member.
+    /// Waits while a node that has just started fetches its table. Fails if the node was revoked,
+    /// or its lease has expired.
     async fn await_table(&self) -> Result<()> {
-        // The node ends this state by itself, after a bounded search.
+        // This loop needs no timeout, because the node stops joining after a bounded search.
         while self.shared.is_joining() {
             sleep(JOIN_POLL).await;
         }
@@ -204,8 +208,8 @@ impl Handler {
             self.shared.await_admission(&claimants).await;
         }
         let host = self.shared.directory().member(member)?.clone();
-        // The host is asked even if its tags lack the service, since they may be outdated. The tags
-        // explain the refusal of an earlier release, which gives no reason.
+        // Dial the host even if its tags lack the service, since they may be outdated. The tags
+        // only serve to explain a refusal by an earlier release, which gives no reason.
         let is_offered = Offer::find(service, |key| host.tag(key)).is_some();
         dial::one(&self.shared, host.node_id, service).await.map_err(|refusal| {
             let is_unknown = refusal == Refusal::Unreachable && !is_offered;

@@ -84,7 +84,8 @@ pub const CLI_COMMANDS: [&str; 19] = [
 /// The options that select the node which `leave` and `config` act on.
 const SELECTORS: [&str; 2] = ["data_dir", "config"];
 
-/// The subcommand that stands for none. [`Command`] is exhaustive and public, so it lacks it.
+/// The subcommand that is equivalent to giving none. It is not a variant of [`Command`], because
+/// that enum is public and exhaustive.
 const SERVE: &str = "serve";
 
 /// clap's rendering of a switch's optional value, which the help omits.
@@ -165,8 +166,8 @@ impl Args {
         heed_no_empty_variable(command.mut_args(|arg| with_help_layout(arg).global(true)))
     }
 
-    /// Returns the definition for display: a command that starts no node lists only the options that
-    /// select one.
+    /// Returns the definition used for help. A subcommand that starts no node lists at most the
+    /// options that select the node to act on.
     #[doc(hidden)]
     pub fn for_help() -> clap::Command {
         let root = Self::command_line();
@@ -193,7 +194,7 @@ impl Args {
 
 /// Prints a usage error, the help or the version, and exits. Tickets are redacted.
 pub(super) fn exit_with(usage: &clap::Error) -> ! {
-    let redirected = to_cli(usage);
+    let redirected = redirect_to_cli(usage);
     let usage = redirected.as_ref().unwrap_or(usage);
     let render = |is_coloured| match is_coloured {
         true => usage.render().ansi().to_string(),
@@ -208,7 +209,7 @@ pub(super) fn exit_with(usage: &clap::Error) -> ! {
 }
 
 /// Returns an error that names `id-cli`, if the unknown subcommand is one of that program's.
-fn to_cli(usage: &clap::Error) -> Option<clap::Error> {
+fn redirect_to_cli(usage: &clap::Error) -> Option<clap::Error> {
     let ContextValue::String(name) = usage.get(ContextKind::InvalidSubcommand)? else {
         return None;
     };

@@ -29,7 +29,7 @@ use crate::text::without_line_end;
 /// The flags and environment variables, which are fixed for the life of the process.
 #[derive(Debug, Clone)]
 pub struct Given {
-    /// The public view of both. An option that the caller changes here counts as a flag.
+    /// The flags and variables, merged. An option that the caller changes here counts as a flag.
     pub args: Args,
     flags: Layer,
     variables: Layer,
@@ -45,11 +45,12 @@ pub struct Given {
 /// The relation of the flags to the saved settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Saving {
-    /// They override the saved settings, for this run.
+    /// The flags override the saved settings, for this run only.
     Never,
-    /// They are merged into the saved settings, which are written once the command has succeeded.
+    /// The flags are merged into the saved settings, which are written once the command has
+    /// succeeded.
     Pending,
-    /// The saved settings have them, and may have changed since.
+    /// The flags have been saved, and the saved settings may have changed since.
     Done,
 }
 
@@ -107,7 +108,8 @@ impl Given {
             settings(Args::command_line(), vec!["id-node".into()]);
         let subcommands = matches(without_variables, line);
         let (change, enrolment) = (Change::of(&subcommands), Enrolment::of(&subcommands));
-        // An orchestrator passes its name for the machine, which Kubernetes lets have 253 bytes.
+        // Truncate a name from the environment. An orchestrator passes its own name for the
+        // machine, which in Kubernetes can have 253 bytes.
         if let (Some(Enrolment::Join(_)), Some(name)) = (&enrolment, &mut variables.name) {
             name.truncate(name.floor_char_boundary(MAX_NAME_LEN));
         }
@@ -130,7 +132,7 @@ impl Given {
         }
     }
 
-    /// Returns the subcommand `init` or `join`, if one is given.
+    /// Returns the subcommand `init`, `join` or `leave`, if one is given.
     #[doc(hidden)]
     pub fn enrolment(&self) -> Option<&Enrolment> {
         self.enrolment.as_ref()
@@ -149,7 +151,7 @@ impl Given {
         Self { args, default_dir: Some(data_dir), ..self.clone() }
     }
 
-    /// Takes the settings of a `--config` file that is a copy of saved settings as further flags, so
+    /// If the `--config` file is a copy of saved settings, treats its values as further flags, so
     /// that `init` or `join` saves them for the new network.
     ///
     /// # Errors
@@ -180,7 +182,8 @@ impl Given {
         self.saving == Saving::Pending
     }
 
-    /// Records that another file than the saved settings keeps the value of this flag.
+    /// Records that the value of this flag is stored in another file, and not in the saved
+    /// settings.
     #[doc(hidden)]
     pub fn store_elsewhere(&mut self, key: &'static str) {
         self.stored_elsewhere.push(key);
@@ -196,7 +199,8 @@ impl Given {
         setting.traits.saved == SavedBy::All && !self.stored_elsewhere.contains(&setting.key)
     }
 
-    /// Returns the variables and flags of `init` or `join` that a later start would miss.
+    /// Returns the variables and flags of `init` or `join` that are not saved, and so would not
+    /// apply to a later start.
     #[doc(hidden)]
     pub fn unsaved(&self) -> Vec<String> {
         let variables = self.variables.settings().filter(|it| !self.flags.overrides(it));
@@ -243,8 +247,9 @@ impl Given {
     }
 }
 
-/// Returns a parser that skips the subcommand. With subcommands, clap lets a repeated flag such as
-/// `--tag` after the subcommand replace the occurrences before it. Here only a single value may.
+/// Returns a parser that treats the subcommand as a positional word. With real subcommands, clap
+/// lets a repeatable flag such as `--tag` after the subcommand replace its occurrences before it.
+/// In this parser, only single-valued flags replace their earlier occurrences.
 fn flattened(command: &clap::Command) -> clap::Command {
     let replaceable = |arg: &clap::Arg| {
         let setting = SETTINGS.iter().find(|it| it.id == arg.get_id());

@@ -10,17 +10,19 @@ use crate::{data_dir, endpoint::Relay};
 /// The peers that a node can find only on its local network. `Display` names the remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LanOnly {
-    /// All, because no setting leads to any.
+    /// All peers, because no setting provides a way to find one elsewhere.
     AllPeers,
     /// These bootstrap peers, which are given without an address.
     BareIds(Vec<PublicKey>),
 }
 
 impl LanOnly {
-    /// Judges the options that are [in force](super::Settings::in_force).
+    /// Returns the limitation, if any, of the options that are [in
+    /// force](super::Settings::in_force).
     pub fn of(options: &Options, network: &Network) -> Option<Self> {
         let is_local = options.bind.is_some_and(|it| it.ip().is_loopback());
-        // `--no-relay` is a decision against third parties.
+        // These settings limit the node on purpose. `--no-relay` shows that the user wants no third
+        // parties.
         let is_deliberate =
             is_local || options.no_gossip == Some(true) || options.no_relay == Some(true);
         if !network.is_private() || options.no_dht == Some(false) || is_deliberate {

@@ -48,7 +48,7 @@ pub struct Settings {
     pub bind: Option<SocketAddr>,
     pub announce_addrs: AnnounceAddrs,
     pub announce_interval: Duration,
-    /// `None` for loopback, on the port of the previous run.
+    /// The HTTP address. If `None`, the node listens on loopback, on the port of the previous run.
     pub http: Option<Listen>,
     pub http_host: HostNames,
     pub log_format: LogFormat,
@@ -74,7 +74,8 @@ impl Settings {
     }
 
     fn in_network(layers: Layers, network: Network) -> Result<Self> {
-        let settings = Self::blamed(layers.with_saved_for(Some(network.topic()))?, network)?;
+        let settings =
+            Self::of_with_error_origin(layers.with_saved_for(Some(network.topic()))?, network)?;
         settings.check_tickets()?;
         Ok(settings)
     }
@@ -95,7 +96,7 @@ impl Settings {
             "`init` and `join` choose the topic and the secret: remove them from the settings"
         );
         settings::check_paths(options)?;
-        Self::blamed(layers.with_saved_for(topic)?, some_private_network()?)
+        Self::of_with_error_origin(layers.with_saved_for(topic)?, placeholder_private_network()?)
     }
 
     /// Resolves the settings of a stopped node as they would be with `saved`.
@@ -106,7 +107,8 @@ impl Settings {
     #[doc(hidden)]
     pub fn with_saved(given: &Given, saved: &Saved) -> Result<Self> {
         let (layers, dir) = (read_layers(given)?, saved.data_dir());
-        // The secret that the settings lack may be a credential of the service.
+        // If the settings select no network, fall back to the last one. The missing secret may be a
+        // credential that only the service receives.
         let network = match select_network(&layers) {
             Ok(network) => Some(network),
             Err(_) if pending_enrolment(dir).is_some() => None,
@@ -116,13 +118,14 @@ impl Settings {
             },
         };
         let is_known = network.is_some();
-        let network = network.map_or_else(some_private_network, Ok)?;
-        let on_top = Self::blamed(layers.clone().with_saved_on_top(saved), network.clone())?;
+        let network = network.map_or_else(placeholder_private_network, Ok)?;
+        let on_top =
+            Self::of_with_error_origin(layers.clone().with_saved_on_top(saved), network.clone())?;
         on_top.layers.secret_operators().map_err(|error| on_top.layers.blame(&error))?;
         if is_known && saved.document().layer.bootstrap.is_some() {
             on_top.check_tickets()?;
         }
-        let settings = Self::blamed(layers.with_saved(saved)?, network)?;
+        let settings = Self::of_with_error_origin(layers.with_saved(saved)?, network)?;
         settings.check_bootstrap().map(|()| settings)
     }
 
@@ -177,7 +180,7 @@ impl Settings {
     }
 
     /// Like [`Self::of`], but an error names the variable or the line that caused it.
-    fn blamed(layers: Layers, network: Network) -> Result<Self> {
+    fn of_with_error_origin(layers: Layers, network: Network) -> Result<Self> {
         Self::of(layers.clone(), network).map_err(|error| layers.blame(&error))
     }
 
@@ -248,7 +251,7 @@ impl Settings {
         base.into_iter().fold(layer, Layer::anchored).values()
     }
 
-    /// Returns a sentence for each value that is set, but hidden by another one.
+    /// Returns a warning for each value that is set, but has no effect because of another value.
     #[doc(hidden)]
     pub fn hidden(&self) -> Vec<String> {
         self.layers.hidden(&self.network)
@@ -271,9 +274,9 @@ impl Settings {
         self.layers.services(&self.network).expect("validated on construction")
     }
 
-    /// Returns whether the node uses the hubs of its network: that is private, and the settings name
-    /// no relay and do not forbid one. `relay = "disabled"` with `no-relay = false` is how
-    /// [`Self::in_force`] says so.
+    /// Returns whether the node uses the hubs of its network. It does if the network is private,
+    /// and the settings neither name a relay nor forbid relays. [`Self::in_force`] encodes this
+    /// case as `relay = "disabled"` with `no-relay = false`.
     pub fn uses_hubs(&self) -> bool {
         let Options { relay, no_relay, .. } = &self.layers.options;
         let is_forbidden = no_relay.unwrap_or(relay.is_some());
@@ -378,8 +381,9 @@ fn is_set(variable: &str) -> bool {
     std::env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 
-/// Reads the layers above the saved settings. If the configuration file is a copy of those, the node
-/// stays in its private network, unless the settings have the secret of another.
+/// Reads the layers that take precedence over the saved settings. If the configuration file is a
+/// copy of saved settings, its topic is ignored so that the node stays in its private network,
+/// unless the settings provide a secret.
 fn read_layers(given: &Given) -> Result<Layers> {
     let layers = given.with_file()?;
     let Options { topic_secret, topic_secret_file, .. } = &layers.options;
@@ -397,8 +401,9 @@ fn select_network(layers: &Layers) -> Result<Network> {
     network(options, layers.accept_secret_file(), &bootstrap, layers.data_dir()?.as_deref())
 }
 
-/// Returns a network that selects the private defaults, and that no other node is in.
-fn some_private_network() -> Result<Network> {
+/// Returns a placeholder network with a random secret. It makes the defaults of a private network
+/// apply, and no other node is in it.
+fn placeholder_private_network() -> Result<Network> {
     Ok(Network::derive("none yet", &format!("{:032x}", rand::random::<u128>()))?)
 }
 

@@ -58,7 +58,8 @@ pub(super) struct Traits {
     /// Whether a running node applies a change. `cli/reload.rs` does that.
     pub(super) reloads: bool,
     pub(super) saved: SavedBy,
-    /// The switch or the alternative that disables this setting. The two are merged as one.
+    /// The key of the switch or alternative setting that disables this one. Layers merge the two as
+    /// if they were one setting.
     pub(super) disabled_by: Option<&'static str>,
     /// The name that has replaced the key. The key stays valid, and `config show` keeps it.
     pub(super) renamed: Option<&'static str>,
@@ -69,9 +70,11 @@ pub(super) struct Traits {
 pub(super) enum SavedBy {
     /// `init`, `join` and `config set`.
     All,
-    /// Only `config set`. As a flag of `init` or `join`, it concerns that command's output.
+    /// Only `config set`. As a flag of `init` or `join`, the setting controls that command's output
+    /// and is not saved.
     ConfigSet,
-    /// None, because it selects the directory or the network, or concerns a secret.
+    /// No command, because the setting selects the data directory or the network, or concerns a
+    /// secret.
     None,
 }
 

@@ -28,7 +28,7 @@ async fn same_invitation_works_after_changes_missed_while_offline() {
             let start = async |n: usize| App::invited(lab, &invitations[n], homes[n].path()).await;
             let (mut on, off) = (start(0).await, start(1).await);
             off.calls(&mut on).await;
-            // Once it has followed one change, a node has learned its operators.
+            // A node has learned its operators once it has followed one change of the secret.
             office.change_secret(&[&on, &off]).await;
             let id = off.id.id();
             off.stop().await;

@@ -123,7 +123,7 @@ impl Release {
         fs::read_to_string(Path::new(self.dir).join(file)).unwrap().replace("NODE", self.cellar)
     }
 
-    /// The data directory as the node left it: git keeps no modes.
+    /// Returns a copy of the data directory with private file modes, which git does not preserve.
     fn data_dir(&self) -> TempDir {
         let copy = tempfile::tempdir().unwrap();
         copy_private(&Path::new(self.dir).join("cellar"), copy.path());
@@ -266,7 +266,8 @@ async fn released_services_roster_and_previous_network_survive_a_run() {
     previous.terminate().await.assert_code(0);
 }
 
-/// That release did not record the flags of `init`, so the first repetition cannot tell what has changed.
+/// Release ccebd70 did not record the flags of `init`, so the first repeated `init` cannot tell
+/// which flags have changed.
 #[tokio::test]
 async fn released_saved_settings_survive_a_run_and_a_repeated_command() {
     const WEB: &str = "web=8080,check=/up\\;v=2,allow=attic";
@@ -353,7 +354,8 @@ async fn released_known_file_restores_gone_peers() {
     node.terminate().await.assert_code(0);
 }
 
-/// Each line is a command line that the release accepted. `--help` fails after an invalid argument.
+/// Each line of the fixture is a command line that the release accepted. With `--help` appended,
+/// the command only parses its arguments, and fails if one is invalid.
 #[tokio::test]
 async fn released_arguments_parse() {
     let all = RELEASES.map(|release| release.read("arguments.txt")).concat();
@@ -397,7 +399,7 @@ async fn released_settings_work_as_flag_variable_and_file() {
             let shown: Value = serde_json::from_str(&ended.stdout).unwrap();
             let setting = &shown["settings"][key];
             assert_eq!(setting["origin"], origin, "{key}: {shown}");
-            // Some are shown as the file has them.
+            // Some settings are shown in a different form if they come from the file.
             let shown_as = in_file.first().filter(|_| origin == "file").unwrap_or(in_force);
             match *shown_as {
                 "hidden" => assert_eq!(setting["hidden"], true, "{key}"),

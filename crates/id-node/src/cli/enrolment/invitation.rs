@@ -19,7 +19,8 @@ use crate::{
 };
 
 const VARIABLE: &str = "ID_NODE_INVITATION";
-/// Maximum length of an invitation file. Origin: a guess; a mail with its headers, in UTF-16.
+/// Maximum length of an invitation file. Origin: a guess that fits an email with its headers, in
+/// UTF-16.
 const MAX_FILE_LEN: u64 = 256 * 1024;
 
 /// Interval at which a running node reads the file again. Origin: Kubernetes updates a mounted secret
@@ -39,7 +40,8 @@ pub(super) fn read(join: &Join) -> Result<Invitation> {
         (Some(text), _) => (text.clone(), "the invitation".to_owned()),
         (None, Some(file)) => {
             let source = text::without_tickets(&format!("--file {}", file.display()));
-            // An invitation in place of the file's name is a mistake, also for a member.
+            // Passing the invitation itself as the file name is an error, even on a member, for
+            // which a missing file is not.
             let is_path = text::invitation_in(&file.to_string_lossy()).is_none();
             match open(file) {
                 // Docker creates a directory in place of a missing file that it should mount.
@@ -89,7 +91,7 @@ pub(crate) async fn follow_file(given: &Given, node: &Node) {
     }
 }
 
-/// Reads a regular file. Opening a pipe again would block.
+/// Reads the invitation from `file` if that is a regular file. Opening a pipe again would block.
 fn in_file(file: &Path) -> Option<RosterInvitation> {
     let opened = file.is_file().then(|| File::open(file))?.ok()?;
     let text = text::invitation_in(&decode(Box::new(opened)).ok()?)?;
@@ -112,8 +114,8 @@ fn open(file: &Path) -> io::Result<Box<dyn Read>> {
     Ok(Box::new(io::Cursor::new(pasted)))
 }
 
-/// Reads lines until they contain an invitation, which may be wrapped or part of a mail. An empty
-/// line after an incomplete one ends the input too.
+/// Reads lines until they contain an invitation, which may be wrapped or part of an email. Also
+/// stops at an empty line that follows an incomplete invitation.
 fn read_pasted(mut terminal: impl BufRead) -> io::Result<Vec<u8>> {
     let (mut pasted, mut has_begun) = (Vec::new(), false);
     loop {
@@ -135,7 +137,7 @@ fn decode(source: Box<dyn Read>) -> Result<String> {
     let mut bytes = Vec::new();
     source.take(MAX_FILE_LEN + 1).read_to_end(&mut bytes)?;
     ensure!(bytes.len() as u64 <= MAX_FILE_LEN, "too large for an invitation");
-    // The invitation is ASCII, whatever the encoding of a comment.
+    // Lossy decoding is safe: the invitation is ASCII, whatever the encoding of the text around it.
     Ok(String::from_utf8_lossy(&text::without_mark(bytes)?).into_owned())
 }
 

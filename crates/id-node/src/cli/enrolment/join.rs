@@ -25,7 +25,8 @@ use crate::{
 
 /// Timeout for closing an endpoint. Origin: a round trip between continents.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout of a check for a revocation that may be skipped. Origin: mDNS takes up to 4 s.
+/// Timeout of the revocation check, in cases where `join` can proceed without it. Origin: finding a
+/// member by mDNS takes up to 4 s.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error for a ticket of the public network in place of an invitation.
@@ -89,7 +90,8 @@ impl Join {
             ),
             (Err(error), Err(_)) => return Err(error.into()),
         };
-        // The file `hosts` keeps them, which cannot be written beside a running node.
+        // Store the bootstrap hosts in the file `hosts` instead of the saved settings, unless a
+        // running node prevents writing that file.
         if !Settings::data_dir_of(given).is_some_and(|dir| data_dir::is_locked(&dir)) {
             given.store_elsewhere("bootstrap");
         }
@@ -137,7 +139,8 @@ impl Join {
         } else {
             let dir = self.target.open(&before, &transition)?;
             if self.is_revoked(&dir, &before)? {
-                // A service would otherwise undo its revocation at each restart.
+                // Require a new invitation. A service repeats its `join` at each restart, and would
+                // otherwise undo its revocation by joining with a new identity.
                 ensure!(
                     !may_have_used(&before, &self.invitation),
                     "this machine was revoked: get a new invitation from an operator's `id-cli invite`"
@@ -165,11 +168,13 @@ impl Join {
         Ok(Contacts { peers: self.search.peers, sponsor })
     }
 
-    /// Asks the members whether the node was revoked. A restart must not depend on them.
+    /// Queries the members for whether the node was revoked. A restart must succeed even if no
+    /// member responds, so the check is then optional or skipped.
     fn is_revoked(&self, dir: &DataDir, stored: &Stored) -> Result<bool> {
         let roster = stored.roster.as_ref().filter(|it| it.id() == self.invitation.roster);
         let (is_repeated, starts) = (may_have_used(stored, &self.invitation), self.target.starts);
-        // A node that starts finds out by itself.
+        // Skip the check for a repeated command that starts the node, because the running node
+        // detects a revocation by itself.
         let Some(roster) = roster.filter(|_| !(is_repeated && starts)) else { return Ok(false) };
         let is_optional = is_repeated || starts || stored.member().is_none();
         let mut search = self.search.clone();
@@ -237,7 +242,8 @@ impl Join {
     }
 }
 
-/// Returns whether the node may have joined with `invitation`. A lapsed lease leaves no record.
+/// Returns whether the node may have joined with `invitation`. An expired lease leaves no record,
+/// so a node that is not a member may have used any reusable invitation on the roster.
 pub(super) fn may_have_used(stored: &Stored, invitation: &RosterInvitation) -> bool {
     let roster = stored.roster.as_ref();
     roster.and_then(|it| it.invitations().get(&invitation.key.public())).is_some_and(|it| {

@@ -22,11 +22,11 @@ use super::Request;
 
 /// Time for which the terminal may stay open after a shell's SIGHUP. Origin: a guess; some shells
 /// send the signal before they exit.
-const CLOSES_WITHIN: Duration = Duration::from_secs(3);
+const TERMINAL_CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between checks of the terminal. Origin: a guess.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether the node handles the signals.
+/// Whether the node has installed its own signal handlers.
 static IS_HANDLED: AtomicBool = AtomicBool::new(false);
 
 /// Makes SIGINT and SIGTERM end the process until [`Signals::listen`] is called. That is their default
@@ -48,7 +48,7 @@ pub(crate) fn exit_on_stop_until_handled() {
         std::io::Result::Ok(())
     };
     if process::id() == 1 {
-        // Without the thread, the container is killed after its grace period.
+        // Ignore a failure to spawn. The container is then killed after its grace period instead.
         let _ = thread::Builder::new().spawn(exit_on_stop);
     }
 }
@@ -92,7 +92,7 @@ impl Signals {
                 _ = self.interrupt.recv() => return Request::Stop,
                 _ = self.terminate.recv() => return Request::Stop,
                 _ = self.hang_up.recv() => {
-                    self.poll_until = self.has_terminal.then(|| Instant::now() + CLOSES_WITHIN);
+                    self.poll_until = self.has_terminal.then(|| Instant::now() + TERMINAL_CLOSE_TIMEOUT);
                     if !self.has_lost_terminal() {
                         return Request::Reload;
                     }

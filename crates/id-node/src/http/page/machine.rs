@@ -35,7 +35,7 @@ pub(super) enum Kind {
     NotReached,
     /// Unknown, because this node is cut off.
     OutOfReach,
-    /// Gone without a reason.
+    /// Gone without a known reason, as after a crash.
     Missing,
     /// Gone for a reason, such as a leave or a revocation.
     Left,

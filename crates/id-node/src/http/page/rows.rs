@@ -12,9 +12,9 @@ use super::{
     services::mark,
 };
 
-/// Rows per `tbody`; a browser lays out a group only when it nears the viewport. Origin: measured;
-/// half or twice as many make no difference.
-const GROUP: usize = 100;
+/// Number of rows per `tbody`. A browser lays out such a group only when it nears the viewport.
+/// Origin: in measurements, half or twice as many rows made no difference.
+const ROWS_PER_GROUP: usize = 100;
 
 pub(super) const UNKNOWN: &str = "-";
 
@@ -39,7 +39,8 @@ impl Columns {
         }
     }
 
-    /// Returns the columns of the tables. Bookmarks may still sort by the others.
+    /// Returns the columns that the tables show. Bookmarked URLs may still sort by the other
+    /// columns.
     fn shown(self) -> impl Iterator<Item = Column> {
         Column::ALL.into_iter().filter(move |column| match column {
             Column::Services => self.services,
@@ -69,7 +70,7 @@ pub(super) fn table(
         table #(id) role="table" {
             caption { (caption) }
             thead role="rowgroup" { tr role="row" { (headings) } }
-            @for group in rows.chunks(GROUP) { tbody role="rowgroup" { @for row in group { (row) } } }
+            @for group in rows.chunks(ROWS_PER_GROUP) { tbody role="rowgroup" { @for row in group { (row) } } }
         }
     }
 }
@@ -164,7 +165,7 @@ fn heading(query: &Query, column: Column) -> Markup {
 
 /// Renders a machine. `warning` follows an ambiguous name.
 fn row(machine: &Machine<'_>, columns: Columns, is_own: bool, warning: Option<&str>) -> Markup {
-    // The machine's page has the commit.
+    // Omit the `+commit` suffix, which the machine's own page shows.
     let release = machine.version.as_deref().and_then(|it| it.split('+').next());
     html! {
         tr class=[is_own.then_some("own")] role="row" {

@@ -1,4 +1,4 @@
-//! Compares the admitted members with a model of what the operator did and wrote.
+//! Compares the members that access rules admit with a model of the operator's actions and rules.
 
 use id_proto::{
     Network,
@@ -48,14 +48,14 @@ enum Step {
     JoinReusable,
     /// A machine with an unnamed invitation chooses a name of its own.
     JoinUnnamed,
-    /// Such a machine takes this many digits of a member's id as its name.
+    /// A machine with an unnamed invitation takes this many digits of a member's id as its name.
     JoinAsPrefix(Index, usize),
     Rename(Index),
     MakePermanent(Index),
     Revoke(Index),
 }
 
-/// A way to write down a machine.
+/// A form in which an access rule can refer to a machine.
 #[derive(Debug, Clone)]
 enum Rule {
     Name(Index),
@@ -64,11 +64,11 @@ enum Rule {
     Invitation(Index),
 }
 
-/// A machine as its operator thinks of it.
+/// The model's record of a machine.
 #[derive(Debug)]
 struct Machine {
     id: PublicKey,
-    /// `None` if it took a part of an id.
+    /// `None` if the machine took a prefix of a member's id as its name.
     name: Option<String>,
     group: Option<String>,
     is_ephemeral: bool,
@@ -154,7 +154,8 @@ impl Office {
                 let name = machine.name.as_ref().filter(|_| matches!(rule, Rule::Name(_)));
                 (name.map_or(machine.id.to_string(), |it| it.to_uppercase()), vec![machine.id])
             }
-            // Refused when it is parsed, or else reported as matching no member.
+            // A prefix admits no machine: the parser rejects it, or it is reported as matching no
+            // member.
             Rule::Prefix(at, len) => (at.get(&self.machines).id.to_string()[..*len].into(), vec![]),
             Rule::Invitation(at) => {
                 let group = at.get(&self.machines).group.as_deref().unwrap_or(GROUP);

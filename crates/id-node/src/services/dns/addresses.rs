@@ -1,8 +1,9 @@
 //! Verifies announced addresses on demand, so that a member cannot direct clients to a third party.
 //!
-//! The handshake comes from a new socket, so it reaches the addresses that a TCP client can reach,
-//! and none that needs hole punching. A success expires soon, and at once when this node moves:
-//! on another network, the same address is another machine.
+//! A probe is a handshake from a new socket, so it reaches the addresses that a TCP client can
+//! reach, and none that needs hole punching. A successful result expires soon, and at once when
+//! this node's own addresses change: on another network, the same address may belong to another
+//! machine.
 
 use std::{
     collections::BTreeMap,
@@ -24,23 +25,27 @@ use crate::{
     services::{Shared, directory::Directory, lock},
 };
 
-/// How long after the start of a probe queries wait for it. Origin: below HAProxy's timeout of 1 s.
+/// How long queries wait for a probe, measured from the probe's start. Origin: this is below
+/// HAProxy's timeout of 1 s.
 pub(super) const SHORT_WAIT: Duration = Duration::from_millis(800);
-/// The same for a query whose answer would be empty. Origin: a whole probe, and below the 5 s after
-/// which resolvers give up.
+/// The longer wait for a query whose answer would otherwise be empty. Origin: it covers a whole
+/// probe, and is below the 5 s after which resolvers give up.
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(4);
 /// After this many failures in a row, queries no longer wait for the probes of an address. Origin:
-/// one may be due to a brief outage.
+/// a single failure may be due to a brief outage.
 const MAX_FAILURES: u32 = 2;
-/// The least and the most time between probes of a silent address. Origin: like `/targets`.
+/// Minimum and maximum delay between probes of an unresponsive address. Origin: `/targets` retries
+/// at similar intervals.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
-/// The time for which a success holds. Origin: a guess.
-const LIFETIME: Duration = Duration::from_secs(30);
-/// The age at which a query renews a success. Origin: it leaves time for two more attempts.
+/// Time for which an address stays verified after a successful probe. Origin: a guess.
+const VERIFICATION_TTL: Duration = Duration::from_secs(30);
+/// Age of a successful probe at which a query starts a new one. Origin: this leaves time for two
+/// more attempts before the result expires.
 const RENEW_AFTER: Duration = Duration::from_secs(15);
 /// Maximum number of handshakes at once. Origin: a guess; each takes a socket.
 const MAX_PROBES: usize = 64;
-/// Maximum number of probes that run or wait. Origin: all addresses of one response.
+/// Maximum number of probes that are running or queued. Origin: this covers all addresses of one
+/// response.
 const MAX_PENDING: usize = 1024;
 
 #[derive(Debug)]
@@ -58,7 +63,7 @@ pub(super) struct Addresses {
 pub(super) struct Lookup {
     /// In the member's order of preference.
     pub(super) verified: Vec<IpAddr>,
-    /// The addresses whose probe has outlasted the wait, or has found no slot.
+    /// The addresses whose probe was still running when the wait ended, or could not be queued.
     pub(super) undecided: Vec<IpAddr>,
 }
 
@@ -91,16 +96,17 @@ impl Probe {
         }
     }
 
-    fn holds(&self, now: Instant) -> bool {
-        self.last_success().is_some_and(|at| now < at + LIFETIME)
+    fn has_recent_success(&self, now: Instant) -> bool {
+        self.last_success().is_some_and(|at| now < at + VERIFICATION_TTL)
     }
 
-    /// Returns whether the address is verified, or `None` if that is still open after `wait`.
+    /// Returns whether the address is verified, or `None` if the probe is still running after
+    /// `wait`.
     async fn result(&self, wait: Duration) -> Option<bool> {
-        if !self.holds(Instant::now()) && self.n_failures < MAX_FAILURES {
+        if !self.has_recent_success(Instant::now()) && self.n_failures < MAX_FAILURES {
             timeout_at(self.started + wait, self.is_verified.wait()).await.ok()?;
         }
-        Some(self.holds(Instant::now()))
+        Some(self.has_recent_success(Instant::now()))
     }
 
     fn is_due(&self, now: Instant) -> bool {
@@ -180,8 +186,8 @@ impl Addresses {
     }
 }
 
-/// Returns this node's addresses for `client`. One that no interface has, such as a router's, is
-/// useful only from the internet.
+/// Returns this node's addresses for `client`. An address that belongs to no local interface, such
+/// as a router's public address, is returned only to clients on the internet.
 fn own_ips(announced: &[SocketAddr], client: IpAddr) -> Vec<IpAddr> {
     let is_outside = AddressPolicy::is_global(client.to_canonical());
     let ips = announced.iter().map(|it| it.ip().to_canonical());
@@ -213,9 +219,9 @@ mod tests {
             probe
         };
         let lost = ended(Some(&ended(None, 0, true)), 15, false);
-        assert!(lost.holds(at(29)) && !lost.holds(at(30)));
+        assert!(lost.has_recent_success(at(29)) && !lost.has_recent_success(at(30)));
         let renewed = ended(Some(&lost), 20, true);
-        assert!(renewed.holds(at(49)) && !renewed.holds(at(50)));
+        assert!(renewed.has_recent_success(at(49)) && !renewed.has_recent_success(at(50)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -139,7 +139,8 @@ impl Zone {
         }
     }
 
-    /// Returns the name of a member: its own if that is a host name, or else its id.
+    /// Returns a member's DNS name. It is based on the member's name if that is a valid host name,
+    /// and on its id otherwise.
     fn name_of(&self, host: &Host) -> Name {
         let is_usable = |name: &&String| {
             let is_label = |it: &str| it.parse::<ServiceName>().is_ok();
@@ -248,7 +249,8 @@ impl Query<'_> {
     }
 }
 
-/// Returns the best address of each family, so that a host with several gets no more clients.
+/// Returns records for the best address of each family only, so that a host with several addresses
+/// does not attract more clients than the others.
 fn addresses(name: &Name, host: &Host) -> Vec<Record> {
     let best = [true, false].map(|is_v4| host.ips.iter().find(|ip| ip.is_ipv4() == is_v4));
     best.into_iter().flatten().map(|ip| record(name.clone(), (*ip).into())).collect()

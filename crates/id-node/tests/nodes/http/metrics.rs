@@ -45,7 +45,7 @@ async fn documented_metrics_are_served_and_all_have_help() {
             let missing: Vec<_> = named.difference(&samples).collect();
             assert_eq!(missing, [&""; 0], "{document}");
         }
-        // The manual refers to these lines. They name a counter without its suffix.
+        // The manual refers readers to the `# HELP` lines. Those name a counter without `_total`.
         for name in samples.iter().filter(|name| name.starts_with("id_")) {
             let has_help = |name: &str| answer.contains(&format!("# HELP {name} "));
             assert!(has_help(name) || has_help(name.trim_end_matches("_total")), "{name}");
