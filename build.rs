@@ -11,7 +11,7 @@ const LINK_ARG: &str = "-Wl,--icf=all";
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let var = |name| env::var(name).unwrap_or_default();
-    // The probe has to run on this machine.
+    // `is_supported` runs a test program, which is impossible when cross-compiling.
     let is_native = var("HOST") == var("TARGET") && var("TARGET").ends_with("-linux-gnu");
     if is_native && is_supported(LINK_ARG).unwrap_or(false) {
         println!("cargo::rustc-link-arg-bins={LINK_ARG}");

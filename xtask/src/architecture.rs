@@ -116,27 +116,27 @@ const BANS: &[Ban] = &[
 ];
 
 /// Crates that a package must not depend on.
-struct Wall {
+struct DependencyBan {
     rule: &'static str,
     package: &'static str,
     features: &'static [&'static str],
     banned: &'static [&'static str],
 }
 
-const WALLS: &[Wall] = &[
-    Wall {
+const DEPENDENCY_BANS: &[DependencyBan] = &[
+    DependencyBan {
         rule: "id-proto is small",
         package: "id-proto",
         features: &["--no-default-features"],
         banned: &["iroh", "tokio", "quinn", "noq", "irpc"],
     },
-    Wall {
+    DependencyBan {
         rule: "discovery for programs pulls neither settings nor web server",
         package: "id-discovery",
         features: &[],
         banned: &["id-node", "clap", "axum", "maud", "sd-notify", "toml", "iroh-blobs"],
     },
-    Wall {
+    DependencyBan {
         rule: "id-client pulls neither daemon nor DHT nor web server",
         package: "id-client",
         features: &[],
@@ -149,26 +149,26 @@ const WALLS: &[Wall] = &[
             "clap",
         ],
     },
-    Wall {
+    DependencyBan {
         rule: "documents need neither a node nor a terminal",
         package: "id-render",
         features: &["--all-features"],
         banned: &["id-node", "id-cli", "axum", "clap", "comfy-table"],
     },
-    Wall {
+    DependencyBan {
         rule: "id-cli contains no server of the daemon",
         package: "id-cli",
         features: &["--all-features"],
         // Only the server of iroh-relay needs the last one.
         banned: &["axum", "maud", "sd-notify", "tokio-rustls-acme"],
     },
-    Wall {
+    DependencyBan {
         rule: "no program that is shipped counts its allocations for the fuzzer",
         package: "id-cli",
         features: &["--all-features"],
         banned: &["id-fuzz", "allocation-counter"],
     },
-    Wall {
+    DependencyBan {
         rule: "the adversary is made of nothing of the node's",
         package: "id-adversary",
         features: &[],
@@ -176,8 +176,9 @@ const WALLS: &[Wall] = &[
     },
 ];
 
-/// Two versions of one of these would be two types, two protocols or two rules of what is signed.
-const SINGLE: &[&str] = &["iroh", "iroh-base", "irpc", "ed25519-dalek"];
+/// Crates of which Cargo.lock must hold exactly one version. Two versions would bring incompatible
+/// types, protocols or signature rules.
+const SINGLE_VERSION_CRATES: &[&str] = &["iroh", "iroh-base", "irpc", "ed25519-dalek"];
 
 /// Prints each rule and its violations; fails if any is broken.
 pub(crate) fn check(project: &Project) -> Result<()> {
@@ -195,10 +196,13 @@ pub(crate) fn check(project: &Project) -> Result<()> {
         let found = layers::violations(&project.root.join(format!("crates/{name}/src")), layers);
         verdict(&format!("{name}'s layers import only downwards"), found);
     }
-    for wall in WALLS {
-        verdict(wall.rule, banned_dependencies(project, wall));
+    for ban in DEPENDENCY_BANS {
+        verdict(ban.rule, banned_dependencies(project, ban));
     }
-    verdict("one version of each crate whose types or rules we share", twice_locked(project));
+    verdict(
+        "one version of each crate whose types or rules we share",
+        wrong_version_counts(project),
+    );
     verdict("all builds share their dependencies (testing/features/Cargo.toml)", features(project));
     verdict("docs/internals/protocol.md exists", missing(project, "docs/internals/protocol.md"));
     verdict("README names the Rust that Cargo.toml promises", documents::rust_version(project));
@@ -225,7 +229,8 @@ fn uses_of_banned_words(project: &Project, ban: &Ban) -> Result<Vec<String>> {
     Ok(broken_by)
 }
 
-/// Tests, examples and benches of a crate are programs of their own.
+/// Returns whether a file is outside `src`. A crate's tests, examples and benchmarks are separate
+/// programs, to which the bans do not apply.
 fn is_outside_src(name: &str) -> bool {
     !name.split('/').any(|part| part == "src")
 }
@@ -240,21 +245,24 @@ fn banned_words(name: &str, text: &str, words: &[&str]) -> Vec<String> {
     words.iter().flat_map(found).collect()
 }
 
-fn banned_dependencies(project: &Project, wall: &Wall) -> Result<Vec<String>> {
+fn banned_dependencies(project: &Project, ban: &DependencyBan) -> Result<Vec<String>> {
     let mut tree = project.cargo(["tree", "--edges", "normal", "--prefix", "none"]);
-    tree.args(["--format", "{p}", "--package", wall.package]).args(wall.features);
+    tree.args(["--format", "{p}", "--package", ban.package]).args(ban.features);
     let below = first_words(&capture(&mut tree)?);
-    let banned = wall.banned.iter().filter(|name| below.contains(**name));
-    Ok(banned.map(|name| format!("{} depends on {name}", wall.package)).collect())
+    let banned = ban.banned.iter().filter(|name| below.contains(**name));
+    Ok(banned.map(|name| format!("{} depends on {name}", ban.package)).collect())
 }
 
 fn first_words(text: &str) -> BTreeSet<String> {
     text.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
 }
 
-fn twice_locked(project: &Project) -> Result<Vec<String>> {
+fn wrong_version_counts(project: &Project) -> Result<Vec<String>> {
     let lock = fs::read_to_string(project.root.join("Cargo.lock")).context("no Cargo.lock")?;
-    let wrong = SINGLE.iter().map(|name| (name, n_versions(&lock, name))).filter(|(_, n)| *n != 1);
+    let wrong = SINGLE_VERSION_CRATES
+        .iter()
+        .map(|name| (name, n_versions(&lock, name)))
+        .filter(|(_, n)| *n != 1);
     Ok(wrong.map(|(name, n)| format!("Cargo.lock holds {n} versions of {name}")).collect())
 }
 
@@ -272,7 +280,8 @@ fn features(project: &Project) -> Result<Vec<String>> {
         Ok(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
     };
     let mut differing = BTreeSet::new();
-    // A crate that macros use as well appears twice, which can hide a difference.
+    // A crate that procedural macros also use appears twice in the tree, which can hide a
+    // difference. The second pass therefore leaves the macros out.
     for edges in ["normal,build", "normal,no-proc-macro"] {
         let programs = packages(project.workspace("tree"), edges)?;
         let tests = packages(project.cargo(["tree"]), &format!("{edges},dev"))?;

@@ -1,5 +1,5 @@
-//! Keeps the documents true: what README says of Rust and of the library, and
-//! which documents the programs speak of.
+//! Checks that the README's Rust version, library example and links are up to date, and that every
+//! document that a tracked file refers to exists.
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
@@ -12,7 +12,8 @@ use id_testbed::{
 /// The document whose first example README shows.
 const EXAMPLE: &str = "crates/id-discovery/README.md";
 
-/// Where README names another Rust than Cargo.toml, or none.
+/// Returns a violation for each Rust version in the README that differs from Cargo.toml's, or one
+/// violation if the README names no version.
 pub(crate) fn rust_version(project: &Project) -> Result<Vec<String>> {
     let named = rust_versions(&read(project, "README.md")?);
     if named.is_empty() {
@@ -23,13 +24,14 @@ pub(crate) fn rust_version(project: &Project) -> Result<Vec<String>> {
     Ok(wrong.map(|version| format!("README.md says {version}, Cargo.toml {promised}")).collect())
 }
 
-/// Returns a violation unless README shows the example, which is compiled as a test, unchanged.
+/// Returns a violation unless the README's Rust example equals the one that is compiled as a
+/// doctest.
 pub(crate) fn example(project: &Project) -> Result<Vec<String>> {
     let (readme, original) = (read(project, "README.md")?, read(project, EXAMPLE)?);
     let shown = between(&readme, "```rust\n", "```").context("README.md lacks a block of Rust")?;
     let compiled = between(&original, "```rust,no_run\n", "```")
         .with_context(|| format!("{EXAMPLE} has no block of Rust"))?;
-    // A doctest hides these lines.
+    // Skip the lines that rustdoc hides, which start with `# `.
     let differs = shown.lines().ne(compiled.lines().filter(|line| !line.starts_with("# ")));
     Ok(Vec::from_iter(differs.then(|| format!("README.md's block isn't that of {EXAMPLE}"))))
 }
@@ -48,7 +50,7 @@ pub(crate) fn unlisted(project: &Project) -> Result<Vec<String>> {
     Ok(unlisted.map(|name| format!("README.md doesn't lead to {name}")).collect())
 }
 
-/// Those of `names` that the index doesn't link to.
+/// Returns the `names` to which `index` has no link.
 fn not_linked<'a>(index: &str, names: &'a [String]) -> Vec<&'a str> {
     let listed: BTreeSet<_> = links(index).map(|link| link.trim_end_matches('/')).collect();
     names.iter().map(String::as_str).filter(|name| !listed.contains(name)).collect()
@@ -69,7 +71,7 @@ pub(crate) fn unwritten(project: &Project) -> Result<Vec<String>> {
     Ok(unwritten)
 }
 
-/// Every `docs/name.ext` in the text.
+/// Returns each path in `text` that starts with `docs/` and names a Markdown, JSON or YAML file.
 fn named_documents(text: &str) -> impl Iterator<Item = &str> {
     let of_name = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
     let names = text.match_indices("docs/").map(move |(at, _)| {
@@ -79,7 +81,7 @@ fn named_documents(text: &str) -> impl Iterator<Item = &str> {
     names.filter(|name| [".md", ".json", ".yml"].iter().any(|suffix| name.ends_with(suffix)))
 }
 
-/// The targets of Markdown's inline links that are files and headings: no URL.
+/// Returns the targets of the inline Markdown links in `text`, except for URLs.
 fn links(text: &str) -> impl Iterator<Item = &str> {
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     targets.filter(|target| !target.contains("://"))

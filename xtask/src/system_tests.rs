@@ -22,7 +22,8 @@ use libtest_mimic::{Arguments, Trial};
 use crate::{features, test::SIMULATOR};
 
 const N_HISTORIES: u32 = 10_000;
-/// Each part runs two shards at once. Origin: a history takes 0.4 s of a core.
+/// The number of shards into which the simulated histories are split. Each part of the release tier
+/// runs two shards at once. Origin: one history takes 0.4 s of CPU time.
 const N_SHARDS: u32 = 4;
 
 /// Files that a setup script of `.config/nextest.toml` builds before any test starts.
@@ -140,7 +141,8 @@ fn check_histories(project: &Project, shard: u32) -> Result<()> {
     Ok(())
 }
 
-/// Creates a test that `cargo test --workspace` ignores, since only cargo-nextest prepares it.
+/// Creates a test that `cargo test --workspace` ignores, since only cargo-nextest builds its
+/// fixtures.
 fn test(name: impl Into<String>, run: impl Fn(&Project) -> Result<()> + Send + 'static) -> Trial {
     let run = move || Project::load().and_then(|project| run(&project));
     Trial::test(name, move || Ok(run().map_err(|it| format!("{it:#}"))?)).with_ignored_flag(true)

@@ -116,12 +116,12 @@ fn public_paths(description: &Value, module: &Value, prefix: &str) -> Vec<String
     paths
 }
 
-/// Returns the file in `dir` that describes `library` and its re-exports.
+/// Returns the path in `dir` of the rustdoc JSON for `library` and its re-exports.
 fn description(dir: &Path, library: &str) -> PathBuf {
     dir.join("items").join(library).with_extension("json")
 }
 
-/// Writes the descriptions of all libraries into `dir`, the target directory of `cargo`.
+/// Writes the rustdoc JSON of all libraries into `dir`, the target directory of `cargo`.
 ///
 /// cargo-semver-checks could run rustdoc itself, but would recompile every dependency.
 fn describe(mut cargo: Command, rustdoc: &Path, dir: &Path) -> Result<()> {

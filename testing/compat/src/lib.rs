@@ -55,19 +55,21 @@ pub fn check_network(project: &Project, commits: Commits<'_>) -> Result<()> {
     network::check(&unpack(project, commits)?, &project.built_binaries()?)
 }
 
-/// Changes the secret of such a network.
+/// Rotates the secret of a network that has nodes of these releases and today's.
 pub fn check_secret(project: &Project, commits: Commits<'_>) -> Result<()> {
     secret::change(&unpack(project, commits)?, &project.built_binaries()?)
 }
 
-/// Revokes members of a network in which half of the nodes run this release, which has rosters.
+/// Revokes members of a network in which half of the nodes run this release. The release must
+/// support rosters.
 pub fn check_revocation(project: &Project, commit: &'static str) -> Result<()> {
     let release = Release::unpack(project, commit, Lock::Todays)?;
     revocation::check(release.name, &release.binaries, &project.built_binaries()?)
 }
 
-/// Builds a release with its own lock file, and runs it in a network with today's nodes. Only
-/// this finds a wire change in a dependency.
+/// Builds a release with its own lock file, and runs it in a network with today's nodes. The other
+/// checks use today's dependencies, so only this one detects that a dependency has changed its wire
+/// format.
 pub fn check_own_lock(project: &Project, commit: &'static str) -> Result<()> {
     let release = Release::unpack(project, commit, Lock::Own)?;
     release.build(project)?;

@@ -1,4 +1,5 @@
-//! Nodes of all releases and today's in one network, on this machine, asked by the `id-cli` of each.
+//! Runs nodes of earlier releases and of today's code in one local network, and queries them with
+//! each version's `id-cli`.
 
 use std::{
     fs,
@@ -19,13 +20,14 @@ use tempfile::TempDir;
 
 use super::release::Release;
 
-/// How long nodes may take to know each other, or to hear a goodbye. Without one, a peer stays for two minutes.
+/// The time limit for nodes to list each other, or to receive a leave. A peer whose leave is lost
+/// can stay listed for two minutes.
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
 
 /// A network whose nodes are of several releases.
 pub(super) struct Mixed<'a> {
     pub(super) swarm: Swarm,
-    /// Today's is the last.
+    /// The versions in the network. Today's version is the last.
     pub(super) sides: Vec<Side<'a>>,
     /// The script that the swarm starts. It is rewritten to run each side's `id-node`.
     program: PathBuf,
@@ -52,7 +54,8 @@ impl<'a> Side<'a> {
             flags: "",
             has_keyring: release.has_keyring(),
         });
-        // The second key does not fit into an announcement, which earlier releases must still accept.
+        // The second tag's key is too long for an announcement. Earlier releases must still accept
+        // the announcements of a node with such a tag.
         let flags = "--tag release=today --tag topology.kubernetes.io/region=eu";
         released
             .chain([Self { name: "today", binaries: todays, flags, has_keyring: true }])
@@ -64,10 +67,11 @@ impl<'a> Side<'a> {
     }
 }
 
-/// Runs three nodes of each version in one network, queries them, and joins each by its address.
+/// Runs three nodes of each version in one network, and queries them. Then checks joins by address
+/// and downgrades.
 pub(super) fn check(releases: &[Release], todays: &Binaries) -> Result<()> {
     let mut mixed = Mixed::new(Side::all(releases, todays))?;
-    mixed.phases(3 * mixed.sides.len() as u16)?;
+    mixed.run_phases(3 * mixed.sides.len() as u16)?;
     mixed.swarm.stop()?;
     join_by_address(releases, todays)?;
     releases
@@ -75,7 +79,8 @@ pub(super) fn check(releases: &[Release], todays: &Binaries) -> Result<()> {
         .filter(|it| it.has_services())
         .try_for_each(|it| export_settings(it, todays))?;
     let newest = releases.first().context("no release")?;
-    // The first release would start in the public network.
+    // The first release does not read its network from the data directory, so it would start in the
+    // public network.
     if newest.remembers_network() { downgrade(newest, todays) } else { Ok(()) }
 }
 
@@ -130,7 +135,8 @@ fn export_settings(release: &Release, todays: &Binaries) -> Result<()> {
         ),
     )?;
     run(todays, &step("config show")?)?;
-    // The flag alone would let a later release read the saved settings.
+    // A release that supports saved settings would read them despite `--config`, which would hide
+    // an incomplete export.
     fs::remove_file(home.path().join("data/saved.toml"))?;
     let shown = run(&release.binaries, &format!("{} config show", step("--config")?))?;
     ensure!(
@@ -142,7 +148,8 @@ fn export_settings(release: &Release, todays: &Binaries) -> Result<()> {
     Ok(())
 }
 
-/// Joins a private node of each release by its address alone, so that it has to prove the secret.
+/// Lets today's node join a private node of each release, knowing only its address. The released
+/// node must then prove that it has the secret.
 fn join_by_address(releases: &[Release], todays: &Binaries) -> Result<()> {
     let sides = Side::all(releases, todays);
     let (today, released) = sides.split_last().context("no version")?;
@@ -167,36 +174,39 @@ impl<'a> Mixed<'a> {
         Ok(Self { swarm: Swarm::new(&program)?, sides, program, _dir: dir })
     }
 
-    fn phases(&mut self, n_nodes: u16) -> Result<()> {
+    fn run_phases(&mut self, n_nodes: u16) -> Result<()> {
         let n_sides = self.sides.len();
         for number in 0..n_nodes {
             self.start(self.sides[usize::from(number) % n_sides], number)?;
         }
-        self.agree(&format!("{n_nodes} nodes, of {n_sides} versions in turns, know each other"))?;
-        self.ask_everything()?;
+        self.await_agreement(&format!(
+            "{n_nodes} nodes, of {n_sides} versions in turns, know each other"
+        ))?;
+        self.query_across_versions()?;
 
-        // One node of each release leaves, so that today's becomes the bootstrap peer.
-        // They go in turn: a leave is lost if its forwarder leaves too, and the first release then
-        // lists the peer until it is stale.
+        // One node of each release leaves, so that a node of today's becomes the bootstrap peer.
+        // They leave one at a time: a leave message is lost if the node that forwards it leaves
+        // too, and the first release then lists the peer until its entry is stale.
         for _ in 1..n_sides {
             let gone = self.swarm.stop_one(0)?;
-            self.agree(&format!("the leave of {} reaches all nodes", gone.name))?;
+            self.await_agreement(&format!("the leave of {} reaches all nodes", gone.name))?;
         }
         self.start(self.sides[0], n_nodes)?;
-        self.agree("one of the first release joins through one of today's")
+        self.await_agreement("one of the first release joins through one of today's")
     }
 
     pub(super) fn start(&mut self, side: Side<'_>, number: u16) -> Result<()> {
         let (node, flags) = (side.binaries.node.display(), side.flags);
-        // A new file: the old one may still be read by the shell that runs it.
+        // Create a new file, because the previous node's shell may still be reading the old one.
         let _ = fs::remove_file(&self.program);
         fs::write(&self.program, format!("#!/bin/sh\nexec '{node}' {flags} \"$@\"\n"))?;
         fs::set_permissions(&self.program, fs::Permissions::from_mode(0o755))?;
         self.swarm.start(&side.node_name(number)).map(drop)
     }
 
-    /// Waits until every table holds exactly the others, as the `id-cli` of either release reads it.
-    fn agree(&self, what: &str) -> Result<()> {
+    /// Waits until each node's table holds exactly the other nodes, according to the `id-cli` of
+    /// every version.
+    fn await_agreement(&self, what: &str) -> Result<()> {
         let started = Instant::now();
         for side in &self.sides {
             tables::prove(&self.swarm, &side.binaries.cli, started + LIMIT)
@@ -206,8 +216,9 @@ impl<'a> Mixed<'a> {
         Ok(())
     }
 
-    /// Asks a node of each release by today's `id-cli`, and one of today's by that of each release.
-    fn ask_everything(&self) -> Result<()> {
+    /// Queries a node of each release with today's `id-cli`, and a node of today's with each
+    /// release's `id-cli`.
+    fn query_across_versions(&self) -> Result<()> {
         let nodes = self.swarm.nodes();
         let n_releases = self.sides.len() - 1;
         let todays = self.sides[n_releases];
@@ -216,13 +227,14 @@ impl<'a> Mixed<'a> {
                 [(&nodes[i], todays, *release), (&nodes[n_releases], *release, todays)]
             {
                 let data_dir = self.swarm.dir().join(&asked.name);
-                ask(&data_dir, asked, &nodes[n_releases + 1], by, other).with_context(|| {
-                    format!("{} asked by the id-cli of {}", asked.name, by.name)
-                })?;
+                check_queries(&data_dir, asked, &nodes[n_releases + 1], by, other).with_context(
+                    || format!("{} asked by the id-cli of {}", asked.name, by.name),
+                )?;
             }
         }
         println!("  each id-cli asks nodes of other versions, and puts a blob there");
-        // A node of the first release, which knows nothing of tags, hands on the inline ones.
+        // The first release does not support tags, but its nodes still forward the tags that are
+        // inline in an announcement.
         self.find_by_tag(&nodes[0], todays, "release=today")?;
         println!("  nodes of the first release hand on the short tags of today's");
         self.find_by_tag(&nodes[n_releases], todays, "topology.kubernetes.io/region=eu")?;
@@ -248,7 +260,13 @@ impl<'a> Mixed<'a> {
 }
 
 /// Queries a node with the `id-cli` of `by`, and reads its ticket and blob with that of `other`.
-fn ask(data_dir: &Path, asked: &Node, peer: &Node, by: Side<'_>, other: Side<'_>) -> Result<()> {
+fn check_queries(
+    data_dir: &Path,
+    asked: &Node,
+    peer: &Node,
+    by: Side<'_>,
+    other: Side<'_>,
+) -> Result<()> {
     let run = |side: Side<'_>, args: &[&str]| {
         let mut command = Command::new(&side.binaries.cli);
         forget_settings(&mut command);

@@ -1,14 +1,15 @@
-//! One library's description by rustdoc, with what it re-exports of another.
+//! Merges the rustdoc JSON of a library with that of a crate whose items it re-exports.
 //!
-//! cargo-semver-checks looks at one crate, and takes what has moved into another one for removed, although it is still
-//! at its old path. So the items of both are put into one description.
+//! cargo-semver-checks examines one crate at a time. It reports an item that has moved to another
+//! crate as removed, even if the item is re-exported at its old path. Merging the items of both
+//! crates into one document avoids that.
 
 use std::collections::HashMap;
 
 use anyhow::{Context, Result};
 use serde_json::{Map, Value, json};
 
-/// The fields whose numbers, at any depth of lists, are ids of items.
+/// The JSON fields whose numbers are item ids, including numbers in nested arrays.
 const IDS: [&str; 9] = [
     "id",
     "impls",
@@ -21,7 +22,7 @@ const IDS: [&str; 9] = [
     "crate_root",
 ];
 
-/// `outer` with all items of `inner`.
+/// Returns `outer` with all items of `inner` added, and its references to them resolved.
 pub(super) fn joined(mut outer: Value, mut inner: Value) -> Result<Value> {
     let first_free = ids(&outer)?.max().unwrap_or_default() + 1;
     renumber(&mut inner, &|id| id + first_free);
@@ -53,7 +54,7 @@ fn ids(library: &Value) -> Result<impl Iterator<Item = u64>> {
     Ok(index?.keys().chain(paths?.keys()).filter_map(|id| id.parse().ok()))
 }
 
-/// Gives every item the id that `new` makes of its old one, wherever it is named.
+/// Replaces each item id by `new(id)`, in the keys of the tables and in all references.
 fn renumber(library: &mut Value, new: &dyn Fn(u64) -> u64) {
     for table in ["index", "paths"] {
         let items = library[table].as_object_mut().map(std::mem::take).unwrap_or_default();

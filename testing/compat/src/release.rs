@@ -1,4 +1,4 @@
-//! A release: its source, from git, and its programs, built once.
+//! Extracts the source of a release from git, and builds its programs once.
 
 use std::{
     fs,
@@ -22,7 +22,8 @@ pub const RELEASES: [&str; 7] = [
     "9d15a8b5ad1602e685d1bbc6934f628d7cd49c3a",
 ];
 
-/// Building an example enables dev-dependencies, so that dependencies get the same features as ours.
+/// Extra arguments for `cargo build`. Building an example enables the dev-dependencies, which gives
+/// each dependency the same features as in today's build, so that it is not compiled again.
 const SHARE_DEPENDENCIES: [&str; 2] = ["--example", "offline_test"];
 
 /// The versions of a release's dependencies.
@@ -34,7 +35,7 @@ pub(super) enum Lock {
     Own,
 }
 
-/// A release, on this machine.
+/// A release whose source is unpacked in the target directory.
 #[derive(Debug)]
 pub(super) struct Release {
     /// The abbreviated commit.
@@ -45,7 +46,7 @@ pub(super) struct Release {
 }
 
 impl Release {
-    /// Takes its source from git, unless an earlier run has.
+    /// Extracts the release's source from git, unless an earlier run has done so.
     pub(super) fn unpack(project: &Project, commit: &'static str, lock: Lock) -> Result<Self> {
         let name = &commit[..7];
         let parent = if lock == Lock::Own { "released/own-lock" } else { "released" };
@@ -106,7 +107,8 @@ impl Release {
         &self.dir
     }
 
-    /// A cargo command for its workspace, which shares dependencies with ours.
+    /// Returns a cargo command for the release's workspace, which reuses today's compiled
+    /// dependencies.
     pub(super) fn cargo(&self, project: &Project, command: &str) -> Command {
         in_source(project, command, &self.dir)
     }
@@ -120,7 +122,7 @@ fn in_source(project: &Project, command: &str, dir: &Path) -> Command {
 }
 
 fn unpack(project: &Project, commit: &str, lock: Lock, source: &Path) -> Result<()> {
-    // Renamed once complete.
+    // Unpack into a temporary directory, which is renamed to `source` once it is complete.
     let unfinished = source.with_extension("unfinished");
     if unfinished.exists() {
         fs::remove_dir_all(&unfinished)?;
@@ -133,8 +135,9 @@ fn unpack(project: &Project, commit: &str, lock: Lock, source: &Path) -> Result<
     capture(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&unfinished))?;
     fs::remove_file(archive)?;
 
-    // Cargo tells crates of one name and version apart by their directory in the workspace. In `crates` they and today's
-    // would take each other's place in the build directory that all share.
+    // Cargo distinguishes crates of the same name and version by their path in the workspace. If
+    // the release's crates stayed in `crates`, their artifacts and today's would overwrite each
+    // other in the shared build directory.
     let crates = &commit[..7];
     fs::rename(unfinished.join("crates"), unfinished.join(crates))?;
     let manifest = unfinished.join("Cargo.toml");

@@ -16,13 +16,15 @@ use super::{
     secret::{await_full_tables, cli},
 };
 
-/// Origin: a network with more than 16 peers counts as large, and hands its links over.
+/// Origin: a network with more than 16 peers counts as large, so this size exercises a large
+/// network's handover of gossip links to the new secret.
 const N_NODES: u16 = 24;
-/// How long the tables are observed after all nodes have left the old topic. Origin: longer than the
-/// detection of a crash.
+/// How long the tables are observed after all nodes have left the old topic. Origin: it is longer
+/// than failure detection takes, so a wrongly removed member would be noticed.
 const QUIET: Duration = Duration::from_secs(20);
 
-/// Lets an operator of each version revoke a member of the other. Even nodes run the release.
+/// Lets an operator of each version revoke a member of the other version. Nodes with even numbers
+/// run the release.
 pub(super) fn check(name: &'static str, released: &Binaries, todays: &Binaries) -> Result<()> {
     let sides = [(name, released), ("today", todays)];
     let sides = sides.map(|(name, binaries)| Side { name, binaries, flags: "", has_keyring: true });
@@ -44,7 +46,8 @@ pub(super) fn check(name: &'static str, released: &Binaries, todays: &Binaries) 
     mixed.swarm.stop()
 }
 
-/// Revokes the last member, checks that the others follow, and reads their logs after [`QUIET`].
+/// Revokes the last member, and checks that the others adopt the new secret and leave the old
+/// topic. Then waits for [`QUIET`], and reads their logs.
 fn revoke(mixed: &mut Mixed<'_>, operator: u16, revoked: u16) -> Result<()> {
     let (start, n_members) = (SystemTime::now(), usize::from(revoked));
     let id = mixed.swarm.nodes()[n_members].id.clone();
@@ -67,8 +70,8 @@ fn revoke(mixed: &mut Mixed<'_>, operator: u16, revoked: u16) -> Result<()> {
     mixed.swarm.follow_logs()
 }
 
-/// Checks that today's nodes have removed no member since `start`, and list exactly the members to
-/// the release's `id-cli`.
+/// Checks that today's nodes have removed no member since `start`, and that the release's `id-cli`
+/// gets exactly the members from each of them.
 fn check_tables(mixed: &Mixed<'_>, n_members: u16, start: SystemTime) -> Result<()> {
     let members = &mixed.swarm.nodes()[..n_members.into()];
     let ids: BTreeSet<_> = members.iter().map(|it| it.id.as_str()).collect();

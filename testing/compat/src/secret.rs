@@ -96,7 +96,7 @@ fn rotate(mixed: &mut Mixed<'_>, leader: Side<'_>) -> Result<()> {
     }
 }
 
-/// Checks that nodes with a keyring follow a revocation in a network that has adopted a roster.
+/// Adopts a roster and revokes a node, and checks that all nodes with a keyring get the new secret.
 fn revoke_by_roster(mixed: &mut Mixed<'_>, leader: Side<'_>, followers: &[Side<'_>]) -> Result<()> {
     let before = run(mixed, leader, 0, &["show"])?;
     let revoked = mixed.swarm.nodes().last().context("no node")?.id.clone();

@@ -1,6 +1,6 @@
-//! Writes the first inputs of every target into `testing/fuzz/corpus`: the documented examples of every wire
-//! type, and examples of what people write. To be run when a wire type gets another variant:
-//! `cargo run -p id-fuzz --example seeds`.
+//! Writes the seed inputs of every fuzz target into `testing/fuzz/corpus`. The seeds are the
+//! documented examples of every wire type, and examples of user input. Run it when a wire type
+//! gains a variant: `cargo run -p id-fuzz --example seeds`.
 
 #[path = "../../../crates/id-proto/tests/vectors/mod.rs"]
 #[expect(dead_code, reason = "only the bytes are of use here")]
@@ -33,13 +33,13 @@ fn main() -> io::Result<()> {
 type Seed = (&'static str, Vec<u8>);
 
 fn seeds() -> Vec<Seed> {
-    // What a target understands, and one input that none does.
+    // Each target gets one input that no target accepts, followed by examples of its own format.
     let mut seeds: Vec<Seed> = TARGETS.iter().map(|target| (target.name, vec![255; 3])).collect();
     seeds.extend(statements());
-    seeds.extend(questions());
+    seeds.extend(rpc_messages());
     seeds.extend(names());
     seeds.extend(files());
-    seeds.extend(scripts());
+    seeds.extend(gate_scripts());
     seeds.extend(roster());
     seeds.extend(histories());
     seeds.extend(frames());
@@ -99,21 +99,22 @@ fn statements() -> Vec<Seed> {
         of(PEER_ENTRY, &[&vectors::ENTRY_OWN, &vectors::ENTRY_GOSSIP, &vectors::ENTRY_TOLD]),
         of(ABOUT, &[&vectors::ABOUT]),
         of(STATUS_REPORT, &[&vectors::STATUS]),
-        vec![(STATUS_REPORT.name, lists_of_nothing())],
+        vec![(STATUS_REPORT.name, oversized_status_report())],
         of(INTRODUCERS_REPORT, &[&vectors::INTRODUCERS]),
         of(EXPLANATION, &[&vectors::EXPLANATION, &vectors::EXPLANATION_GONE]),
     ]
     .concat()
 }
 
-/// A report whose lists have more items than they may have, and say that they have more yet.
-fn lists_of_nothing() -> Vec<u8> {
+/// Returns a status report with two lists of empty items that exceed the length limit. Its third
+/// list claims even more items, but contains none.
+fn oversized_status_report() -> Vec<u8> {
     let neighbours = [&[0, 0, 0, 0x80, 0x20][..], &[0; 4096]].concat();
     let channels = [&[0, 0x80, 0x20][..], &[0; 2 * 4096]].concat();
     [neighbours, channels, vec![0x80, 0x40]].concat()
 }
 
-fn questions() -> Vec<Seed> {
+fn rpc_messages() -> Vec<Seed> {
     let responses = [
         &vectors::RESPONSE_ERROR,
         &vectors::RESPONSE_WHOAMI,
@@ -161,7 +162,8 @@ fn questions() -> Vec<Seed> {
     for (question, answer) in [1, 0, 0, 4, 255, 1, 2, 3].into_iter().zip(answers) {
         seeds.push((ANSWER.name, [&[question], answer.as_slice()].concat()));
     }
-    // Behind the question: whom an explanation is asked about is who answers, peer 1.
+    // The first byte, 3, selects `Explain`. The target expects an explanation about peer 1, which
+    // is also the responder.
     let explanation = [&[5][..], &framed(&vectors::EXPLANATION.bytes())].concat();
     seeds.push((ANSWER.name, [&[3], framed(&explanation).as_slice()].concat()));
     seeds.push((ANSWER.name, [&[200], vectors::FRAMED_RESPONSES.bytes().as_slice()].concat()));
@@ -236,7 +238,7 @@ fn files() -> Vec<Seed> {
     let announcement = vectors::ANNOUNCEMENT.bytes();
     let bare = vectors::BARE_ANNOUNCEMENT.bytes();
     let remembered = [&[0, 2][..], &framed(&announcement), &framed(&bare)].concat();
-    // The file of the secrets is read by the same target.
+    // The same target also parses the keyring file.
     let kept_keyring =
         [&[0][..], &framed(id.as_bytes()), &framed(&vectors::KEYRING.bytes())].concat();
     let runtime = format!(
@@ -297,9 +299,10 @@ remember-gone = 72
 role = "db"
 "#;
 
-/// Scripts for the gate: what the first bytes mean is in `gate.rs`.
-fn scripts() -> Vec<Seed> {
-    // Somebody comes, is announced by a neighbour, speaks again later, and goes.
+/// Returns event scripts for the `gate` target. `gate.rs` defines the first byte of each step.
+fn gate_scripts() -> Vec<Seed> {
+    // A neighbour connects and forwards a peer's announcement. The peer later announces itself
+    // again, and leaves.
     let script = [
         &[11, 1, 0][..],
         &[2, 2, 0, 0, 0, 0, 0, 3, 4, 1],
@@ -317,7 +320,8 @@ fn scripts() -> Vec<Seed> {
     ];
     let gossip = vectors::GOSSIP_LEAVE.bytes();
     let raw = [&[0, gossip.len() as u8][..], &gossip, &[1]].concat();
-    // The operator hands somebody over, twice, and noise; then somebody else tries to.
+    // The operator imports an announcement twice, and then invalid bytes. Finally, a peer that is
+    // not an operator attempts an import.
     let handed = [
         &[14, 0, 1, 2, 0, 0, 0, 0, 0, 3, 4][..],
         &[14, 0, 1, 2, 0, 0, 0, 0, 0, 3, 4],
@@ -371,7 +375,7 @@ fn roster() -> Vec<Seed> {
     [of(ROSTER_RECORD, &records), of(ROSTER_CHANGE, &changes), others].concat()
 }
 
-/// Records for three nodes: what the bytes mean is in `merge.rs`.
+/// Returns roster histories for three nodes. `merge.rs` defines the meaning of the bytes.
 fn histories() -> Vec<Seed> {
     // Two operators remove each other, and a third that one of them appointed revokes a member.
     let removals = [

@@ -1,12 +1,13 @@
-//! Feeds arbitrary bytes to everything that reads bytes of strangers, and checks what comes out.
+//! Feeds arbitrary bytes to every parser of untrusted input, and checks the results.
 //!
-//! Each [`Target`] is one reader with what has to hold of it, whatever the bytes: it doesn't panic, it
-//! refuses what it can't use, what it understands is within the documented limits and means the same
-//! when it is written and read again, and no input of a stranger's makes it hold more than [`MAX_HELD`] bytes.
+//! Each [`Target`] is one parser with the invariants that must hold for any input: the parser does
+//! not panic, it rejects unusable input, accepted values are within the documented limits and
+//! survive a round trip through the encoder, and no untrusted input makes it hold more than
+//! [`MAX_HELD`] bytes.
 //!
 //! The script `run` drives the targets with cargo-fuzz; the test `corpus` replays each [`Corpus`].
-//! Linking this crate replaces the global allocator by one that counts, so nothing that is shipped
-//! may depend on it.
+//! Linking this crate replaces the global allocator by one that counts allocations, so no shipped
+//! crate may depend on it.
 
 mod answer;
 mod check;
@@ -34,32 +35,33 @@ pub const ANNOUNCEMENT: Target =
     Target::new("announcement", id_proto::limits::MAX_SIGNED_LEN, wire::announcement);
 /// A leave with its signature.
 pub const LEAVE: Target = Target::new("leave", id_proto::limits::MAX_SIGNED_LEN, wire::leave);
-/// A request to the service.
+/// An RPC request.
 pub const REQUEST: Target =
     Target::new("request", id_proto::limits::MAX_REQUEST_LEN, wire::request);
-/// A response of the service, and what is inside: pages, errors, reports.
+/// An RPC response, including the pages, errors and reports that it contains.
 pub const RESPONSE: Target =
     Target::new("response", id_proto::limits::MAX_RESPONSE_LEN, wire::response);
-/// What a node says of itself in answer to `Whoami`.
+/// A node's description of itself, in the response to `Whoami`.
 pub const ABOUT: Target = Target::new("about", id_proto::limits::MAX_RESPONSE_LEN, wire::about);
-/// An entry of a page.
+/// One entry in a page of a peer listing.
 pub const PEER_ENTRY: Target =
     Target::new("peer_entry", id_proto::limits::MAX_ENTRY_LEN, wire::peer_entry);
-/// The secrets of a network, as an operator has signed them. The checks hold several copies of it.
+/// A network's secrets, signed by an operator. The memory limit is raised because the checks hold
+/// several copies.
 pub const KEYRING: Target =
     Target::new("keyring", id_proto::limits::MAX_KEYRING_LEN, wire::keyring).holding(4 << 20);
-/// How a node is doing, in answer to `Status`.
+/// A node's status report, in the response to `Status`.
 pub const STATUS_REPORT: Target =
     Target::new("status_report", id_proto::limits::MAX_RESPONSE_LEN, wire::status_report);
-/// Who brought a node its peers, in answer to `Introducers`.
+/// The peers from which a node has learned its entries, in the response to `Introducers`.
 pub const INTRODUCERS_REPORT: Target =
     Target::new("introducers_report", id_proto::limits::MAX_RESPONSE_LEN, wire::introducers_report);
-/// What a node knows of a peer, in answer to `Explain`.
+/// A node's information about one peer, in the response to `Explain`.
 pub const EXPLANATION: Target =
     Target::new("explanation", id_proto::limits::MAX_EXPLANATION_LEN, wire::explanation);
-/// A ticket's bytes, and the same as text.
+/// A ticket, in binary or text form.
 pub const TICKET: Target = Target::new("ticket", id_proto::limits::MAX_TICKET_LEN, names::ticket);
-/// A peer, or a list of peers, as a person names it.
+/// A peer or a list of peers, in the syntax of the command line.
 pub const PEER_ARGUMENT: Target = Target::new("peer_argument", 8 * 1024, names::peer_argument);
 /// The TXT record of a name in the DNS.
 pub const DNS_RECORD: Target = Target::new("dns_record", 8 * 1024, names::dns_record);
@@ -74,20 +76,22 @@ pub const DNS_QUERY: Target = Target::new("dns_query", 1232, services::dns_query
 /// A packet of multicast DNS.
 pub const MDNS_PACKET: Target =
     Target::new("mdns_packet", id_node::untrusted::MAX_MDNS_LEN, mdns::packet);
-/// A value in the slot of a DHT.
+/// The value stored in a DHT slot.
 pub const DHT_RECORD: Target = Target::new("dht_record", 1000, dht::record);
-/// All that a client reads of the answer to a question, frame by frame.
+/// The whole response stream of a request, which the client reads frame by frame.
 pub const ANSWER: Target = Target::new("answer", 128 * 1024, answer::answer);
-/// The file of the peers of the last run.
+/// The file in which a node saves its peers for the next run.
 pub const REMEMBERED_PEERS: Target =
     Target::new("remembered_peers", 600 * 1024, files::remembered_peers);
 /// `node.json`.
 pub const RUNTIME_FILE: Target = Target::new("runtime_file", 17 * 1024, files::runtime_file);
-/// The configuration file. It is its owner's, no stranger's; a table of the parser's takes a kilobyte or
-/// two, and `a.b=0` is one. Each of them is an allocation of its own.
+/// The configuration file. Its memory limit is much higher, which is acceptable because the node's
+/// owner writes the file. The TOML parser makes a separate allocation of one or two kilobytes for
+/// each table, and text as short as `a.b=0` creates a table.
 pub const CONFIG: Target =
     Target::new("config", id_node::config_file::MAX_CONFIG_LEN, files::config).holding(128 << 20);
-/// The gate as a whole: what happens to a membership among strangers, signed, forged and garbled.
+/// The whole membership state machine, driven by a script of signed, forged and corrupted messages
+/// from untrusted peers.
 pub const GATE: Target = Target::new("gate", 1024, gate::gate);
 /// A roster record with its signature.
 pub const ROSTER_RECORD: Target =
@@ -95,23 +99,25 @@ pub const ROSTER_RECORD: Target =
 /// The items of a response to `Sync`, `Join` or `ChangeRoster`.
 pub const SYNC_RESPONSE: Target =
     Target::new("sync_response", id_proto::limits::MAX_RESPONSE_LEN, roster::sync_response);
-/// An operator's change to the roster. The checks hold several copies of it.
+/// An operator's change to the roster. The memory limit is raised because the checks hold several
+/// copies.
 pub const ROSTER_CHANGE: Target =
     Target::new("roster_change", id_proto::limits::MAX_KEYRING_LEN, roster::change)
         .holding(4 << 20);
-/// An invitation's bytes, and the same as text.
+/// An invitation, in binary or text form.
 pub const ROSTER_INVITATION: Target =
     Target::new("roster_invitation", id_proto::limits::MAX_TICKET_LEN, roster::invitation);
-/// The start of the `roster` file. The checks hold three copies of it.
+/// The first 64 KiB of the `roster` file. The memory limit is raised because the checks hold three
+/// copies.
 pub const ROSTER_FILE: Target =
     Target::new("roster_file", 64 * 1024, roster::file).holding(4 << 20);
 /// The `admission` file, without its checksum.
 pub const ADMISSION_FILE: Target = Target::new("admission_file", 4096, roster::admission_file);
 /// Three nodes' rosters of validly signed records, which are merged until they agree.
 pub const ROSTER_MERGE: Target = Target::new("roster_merge", merge::MAX_LEN, merge::merge);
-/// The start of the `targets` file.
+/// The first 64 KiB of the `targets` file.
 pub const TARGETS_FILE: Target = Target::new("targets_file", 64 * 1024, files::targets_file);
-/// Tags that an announcement signs by digest.
+/// A tag set that is sent separately from its announcement, which contains only the set's digest.
 pub const TAG_SET: Target =
     Target::new("tag_set", id_proto::limits::MAX_TAG_SET_LEN, wire::tag_set);
 /// An item of the response to `Reconcile`.

@@ -29,7 +29,8 @@ pub(crate) const FOUNDED: u64 = 1_763_632_860;
 pub(crate) static KEYS: LazyLock<[SecretKey; 8]> =
     LazyLock::new(|| std::array::from_fn(|n| SecretKey::from_bytes(&[n as u8 + 1; 32])));
 
-/// The documented founding record, so that the other examples are signed for its roster.
+/// The founding record of the documented examples. The other examples are signed for its roster, so
+/// they pass verification.
 pub(crate) static FOUND: LazyLock<SignedRecord> = LazyLock::new(|| {
     let network = Network::derive("orchard", "correct horse battery staple").expect("it is valid");
     let (founder, topic) = (KEYS[0].public(), network.topic().to_owned());
@@ -51,7 +52,8 @@ pub(crate) fn record(bytes: &[u8]) -> Outcome {
     assert_eq!(blake3::hash(bytes), record.hash());
     is_strict(bytes, SignedRecord::decode_stored);
     check_bounds(&record.action);
-    // A fuzzer can't sign, so its record is also signed with our key.
+    // The fuzzer cannot produce valid signatures, so the record is also checked after signing it
+    // with a known key.
     let ours = SignedRecord::sign(id(), record.action.clone(), record.time, &KEYS[7]);
     let ours = ours.expect("what can be read can be signed");
     assert_eq!(SignedRecord::decode_stored(ours.bytes()).as_deref(), Ok(&*ours));
@@ -79,7 +81,8 @@ fn check_bounds(action: &RecordAction) {
     }
 }
 
-/// Each item follows its length, in two bytes, little endian.
+/// Parses the input as the items of a response. Each item has a two-byte little-endian length
+/// prefix.
 pub(crate) fn sync_response(mut bytes: &[u8]) -> Outcome {
     let items = std::iter::from_fn(|| {
         let (len, rest) = bytes.split_first_chunk()?;
@@ -126,7 +129,7 @@ fn invitation_text(text: &str) -> bool {
     assert!(invitation.peers.len() <= MAX_TICKET_PEERS);
     let written = invitation.to_string();
     let Ok(again) = written.parse::<RosterInvitation>() else {
-        // A URL may be longer as our parser writes it than as it came.
+        // Normalizing a URL can lengthen it, so the rewritten invitation may exceed the limit.
         assert!(written.len() > MAX_TICKET_LEN, "a short invitation that we write can't be read");
         return true;
     };
@@ -148,7 +151,8 @@ pub(crate) fn admission_file(bytes: &[u8]) -> Outcome {
     Understood
 }
 
-/// The file's signatures are not checked, so any record reaches the evaluation.
+/// Parses the input as a `roster` file. Loading it verifies no signatures, so the fuzzer's records
+/// reach the code that evaluates the roster.
 pub(crate) fn file(bytes: &[u8]) -> Outcome {
     let now = FOUNDED + 60;
     let _ = untrusted::roster(bytes, now);

@@ -12,11 +12,11 @@ use std::{
 const PLACEHOLDERS: [&str; 3] = ["idticket", "9f86", "NODE"];
 const NODE: &str = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
 
-/// Calls `error_of` with the words of each call of `program` in a code block.
+/// Calls `error_of` with the words of each invocation of `program` in the manual's code blocks.
 ///
 /// # Panics
 ///
-/// If it returns an error, or if there is no such call.
+/// If `error_of` returns an error, or if the manual never invokes `program`.
 pub fn check<E: Display>(program: &str, error_of: impl Fn(Vec<String>) -> Option<E>) {
     let (mut n_commands, mut errors) = (0, String::new());
     for page in pages() {
@@ -106,7 +106,7 @@ fn pages() -> impl Iterator<Item = PathBuf> {
     dirs.flat_map(list).filter(|path| path.extension().is_some_and(|it| it == "md"))
 }
 
-/// Returns the commands of the blocks that don't show output.
+/// Returns the invocations of `program` in all code blocks except `text` blocks, which show output.
 fn commands(text: &str, program: &str) -> Vec<Vec<String>> {
     let text = text.split("\\\n").map(str::trim_start).collect::<String>();
     let blocks = text.split("```").skip(1).step_by(2).filter(|block| !block.starts_with("text"));
@@ -116,7 +116,8 @@ fn commands(text: &str, program: &str) -> Vec<Vec<String>> {
 fn command(line: &str, program: &str) -> Option<Vec<String>> {
     let line = without_prompt(line.trim_start()).trim_start_matches("sudo ");
     let args = line.strip_prefix(program).filter(|it| it.is_empty() || it.starts_with(' '))?;
-    // The command ends before the first unquoted operator or description.
+    // The command ends before the first unquoted shell operator or comment, or before the two
+    // spaces that start a description.
     let ends = ["  ", " #", " |", "; ", " >", " 2>", " <", " &"];
     let is_end = |at: &usize| ends.iter().any(|end| args[*at..].starts_with(end));
     let mut ends = args.char_indices().map(|(at, _)| at).filter(is_end).chain([args.len()]);
@@ -133,7 +134,7 @@ fn without_prompt(line: &str) -> &str {
     }
 }
 
-/// Replaces a placeholder, but keeps its addresses.
+/// Replaces a placeholder by a valid node id, and keeps any `@ADDRESS` suffix.
 fn argument(word: String) -> String {
     match PLACEHOLDERS.iter().any(|it| word.starts_with(it)) {
         true => format!("{NODE}{}", word.find('@').map_or("", |at| &word[at..])),

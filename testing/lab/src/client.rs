@@ -1,6 +1,7 @@
-//! A program on both libraries that keeps its endpoint and its targets between commands.
+//! A long-running program that uses id-client and id-discovery. It keeps its endpoint and its
+//! targets between commands.
 //!
-//! Each line of stdin is `TAG COMMAND ARGUMENT`, and gets the line `TAG: JSON`.
+//! It reads lines of the form `TAG COMMAND ARGUMENT` from stdin, and prints `TAG: JSON` for each.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +14,7 @@ use iroh_gossip::Gossip;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
-/// Origin: the lab's patience.
+/// The timeout for joining a network. Origin: the lab's scenarios use the same timeout for a wait.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
@@ -105,7 +106,7 @@ impl State {
         Ok(self.hubs())
     }
 
-    /// Returns the number of the endpoint's hubs, and that in each network's ticket.
+    /// Returns the number of hubs that the endpoint uses, and the number in each network's ticket.
     fn hubs(&self) -> Value {
         let in_ticket = |it: &Discovery| it.ticket().peers[0].relay_urls().count();
         let in_tickets: Vec<_> = self.networks.iter().map(in_ticket).collect();

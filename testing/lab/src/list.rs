@@ -1,4 +1,4 @@
-//! A program on id-client, as in its README.
+//! Lists peers with id-client, as that crate's README shows.
 
 use anyhow::Result;
 use clap::Args;

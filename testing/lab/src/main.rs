@@ -1,8 +1,8 @@
-//! `id-lab`: what surrounds nodes in the lab.
+//! `id-lab`: the servers, clients and foreign peers that nodes meet in the lab.
 //!
-//! `cargo xtask lab` starts it inside its network namespaces, and `cargo xtask bench` for crawlers to be
-//! measured with. It is no part of what we publish: only
-//! here may a mainline server, a hostile one, or somebody else's peer live.
+//! `cargo xtask lab` starts it inside its network namespaces, and `cargo xtask bench` uses it to
+//! provide peers for measuring crawlers. It is not published. Mainline DHT servers for tests,
+//! hostile servers and third-party peers belong only in this crate.
 
 mod client;
 #[cfg(target_os = "linux")]
@@ -75,7 +75,7 @@ enum Command {
     Proxy(proxy::Proxy),
 }
 
-// Many threads, because the tracker resolves names synchronously.
+// The runtime is multi-threaded because distributed-topic-tracker blocks while it resolves names.
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     match Command::parse() {

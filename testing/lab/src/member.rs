@@ -1,4 +1,5 @@
-//! A program on id-discovery: it says what it is told of others, and whether the list of peers agrees.
+//! A program that uses id-discovery. It prints each peer event, and whether the list of peers is
+//! consistent with that event.
 
 use std::{
     collections::BTreeSet,
@@ -43,8 +44,8 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Says where it is, `node: id@addr`, then `ready`, and then each event with its time in milliseconds, and each
-    /// new standing; and runs until it is killed.
+    /// Runs until the process is killed. Prints `node: id@addr` and `ready`, and then each event
+    /// with its Unix time in milliseconds, and each change of the node's standing.
     pub(crate) async fn run(&self) -> Result<()> {
         tracing_subscriber::fmt()
             .with_env_filter("warn,id_discovery=info")
@@ -86,7 +87,7 @@ impl Member {
                 event = events.next() => event.context("the events have ended")?,
                 _ = ticks.tick() => {
                     if let Some(Ok(peers)) = self.lists.then(|| id.try_peers()) {
-                        let names: String = peers.map(|it| format!(" {}", called(&it))).collect();
+                        let names: String = peers.map(|it| format!(" {}", display_name(&it))).collect();
                         if std::mem::replace(&mut last, names) != last {
                             println!("list: [{last} ]");
                         }
@@ -112,16 +113,22 @@ impl Member {
                 }
             };
             let agrees = listed.contains(&peer.id) == is_there;
-            println!("{} {what} {} {}{}", now(), called(peer), peer.state(), remark(agrees));
+            println!(
+                "{} {what} {} {}{}",
+                now(),
+                display_name(peer),
+                peer.state(),
+                mismatch_note(agrees)
+            );
         }
     }
 }
 
-fn called(peer: &Peer) -> &str {
+fn display_name(peer: &Peer) -> &str {
     peer.name().unwrap_or("-")
 }
 
-fn remark(agrees: bool) -> &'static str {
+fn mismatch_note(agrees: bool) -> &'static str {
     if agrees { "" } else { " and the list says otherwise" }
 }
 

@@ -1,7 +1,8 @@
-//! Strangers' records: what somebody can write into a topic's slots who knows no more than the topic.
+//! DHT records that an outsider can write into a topic's slots, knowing only the topic.
 //!
-//! The key of a public network's slots derives from its topic, so everybody can write there. These
-//! records are well-formed, signed and encrypted as they should be; only their authors don't exist.
+//! The signing key of a public network's slots is derived from its topic, so anyone can write to
+//! them. These records are well-formed, and correctly signed and encrypted, but the nodes that they
+//! name do not exist.
 
 use std::{
     net::SocketAddrV4,
@@ -19,19 +20,21 @@ use iroh::SecretKey;
 use mainline::{Dht, Id, MutableItem, async_dht::AsyncDht};
 use sha2::{Digest, Sha512};
 
-/// How often a stranger writes its record anew, over whatever somebody else has left meanwhile.
-const REWRITE: Duration = Duration::from_secs(1);
-/// How long a server may take to answer. Origin: it is on the same machine.
+/// The interval at which a stranger rewrites its record, to overwrite any that other nodes have
+/// stored meanwhile.
+const REWRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout of a DHT request. Origin: the servers run on the same machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(300);
-/// The sequence number of every record in the tracker's slot and in those that are announced. Origin:
-/// distributed-topic-tracker, docs/internals/protocol.md.
+/// The sequence number of every record in the tracker's slot and in announced slots. Origin:
+/// distributed-topic-tracker uses this value, and docs/internals/protocol.md specifies it.
 const GREATEST_SEQ: i64 = i64::MAX;
 
-/// What is appended to the tracker's salt for each kind of slot: the tracker's own, that of nodes with
-/// neighbours, that of nodes without, and the one that strangers announce. Origin: docs/internals/protocol.md.
+/// The suffix of the tracker's salt for each kind of slot: the tracker's own slot, the slot for
+/// nodes with neighbours, the slot for isolated nodes, and the slot that strangers announce.
+/// Origin: docs/internals/protocol.md specifies them.
 const SALT_SUFFIXES: [&[u8]; 4] = [b"", b"connected", b"isolated", b"announced\x07\x00"];
 /// The number of the slot that strangers announce.
-const ANNOUNCED: u16 = 7;
+const ANNOUNCED_SLOT: u16 = 7;
 
 /// The slots of the public network.
 #[derive(Debug)]
@@ -40,7 +43,7 @@ pub(crate) struct Slots {
     secret_hash: [u8; 32],
 }
 
-/// One slot.
+/// A DHT slot, identified by its minute and its salt suffix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slot {
     minute: u64,
@@ -63,7 +66,7 @@ impl Slot {
 }
 
 impl Slots {
-    /// What everybody can derive.
+    /// Returns the slots of the public network, whose keys anyone can derive.
     pub(crate) fn public() -> Self {
         let network = Network::public();
         let hash = Sha512::digest(network.rendezvous_secret());
@@ -73,13 +76,13 @@ impl Slots {
         }
     }
 
-    /// What servers are asked for by a client that looks into a slot.
+    /// Returns the DHT target that a client requests in order to read `slot`.
     pub(crate) fn target(&self, slot: Slot) -> Id {
         let key = signing_keypair(&self.topic, slot.minute).verifying_key().to_bytes();
         MutableItem::target_from_key(&key, Some(&self.salt(slot)))
     }
 
-    /// Any value, in a slot, with a signature that is right.
+    /// Returns a correctly signed DHT item that stores an arbitrary `value` in `slot`.
     pub(crate) fn item(&self, slot: Slot, value: &[u8]) -> MutableItem {
         let key = signing_keypair(&self.topic, slot.minute);
         MutableItem::new(key, value, slot.seq(), Some(&self.salt(slot)))
@@ -89,13 +92,13 @@ impl Slots {
         [&salt(&self.topic, slot.minute)[..], slot.suffix].concat()
     }
 
-    /// Under which key the announcements of a minute are.
+    /// Returns the info hash under which the slots of `minute` are announced.
     fn info_hash(&self, minute: u64) -> Id {
         let salt = salt(&self.topic, minute);
         Id::from(std::array::from_fn(|at| salt[at]))
     }
 
-    /// A record of somebody who doesn't exist, and whose neighbours don't either.
+    /// Returns a valid record for `slot` whose author and listed neighbours do not exist.
     pub(crate) fn stranger(&self, slot: Slot, author: &SecretKey) -> Result<MutableItem> {
         let minute = slot.minute;
         let mut content = GossipRecordContent {
@@ -103,7 +106,7 @@ impl Slots {
             last_message_hashes: [[0; 32]; MAX_MESSAGE_HASHES],
         };
         for (i, place) in (1..).zip(&mut content.active_peers) {
-            *place = *another(author, i).public().as_bytes();
+            *place = *neighbour_key(author, i).public().as_bytes();
         }
         let key = author.as_signing_key();
         let record = Record::sign(self.topic.hash(), minute, content, key)?;
@@ -113,18 +116,18 @@ impl Slots {
     }
 }
 
-/// Somebody who doesn't exist.
+/// Returns the `n`th key of a node that does not exist.
 pub(crate) fn nobody(n: u8) -> SecretKey {
     SecretKey::from_bytes(&[n.wrapping_add(100); 32])
 }
 
-fn another(author: &SecretKey, i: u8) -> SecretKey {
+fn neighbour_key(author: &SecretKey, i: u8) -> SecretKey {
     let mut seed = author.to_bytes();
     seed[0] = seed[0].wrapping_add(i);
     SecretKey::from_bytes(&seed)
 }
 
-/// The minute that it is, which says which slot is in use.
+/// Returns the current Unix time in minutes, which selects the slots in use.
 pub(crate) fn minute() -> u64 {
     unix().as_secs() / 60
 }
@@ -149,32 +152,35 @@ impl Writer {
         Ok(Self { slots: Slots::public(), author, dht })
     }
 
-    /// Writes the slots that are read now: of this minute and the one before.
+    /// Writes the slots that nodes currently read: those of this minute and of the previous one.
     pub(crate) async fn write(&self) -> Result<()> {
         let minute = minute();
         try_join(self.write_minute(minute), self.write_minute(minute - 1)).await?;
         Ok(())
     }
 
-    /// Writes all slots of a minute, and announces the one that has to be.
+    /// Writes all slots of `minute`, and announces the numbered slot so that nodes find it.
     pub(crate) async fn write_minute(&self, minute: u64) -> Result<()> {
-        // One by one they would take seconds where a server knows no other.
+        // Write concurrently: sequential writes would take seconds if a server knows no other
+        // server.
         let puts = Slot::of(minute).map(|slot| async move {
             let item = self.slots.stranger(slot, &self.author)?;
             self.dht.put_mutable(item, None).await.context("put")
         });
         let announced = async {
-            let announced = self.dht.announce_peer(self.slots.info_hash(minute), Some(ANNOUNCED));
+            let announced =
+                self.dht.announce_peer(self.slots.info_hash(minute), Some(ANNOUNCED_SLOT));
             announced.await.context("announce")
         };
         try_join(try_join_all(puts), announced).await?;
         Ok(())
     }
 
-    /// Writes until it is killed. A write that fails is made up for by the next.
+    /// Rewrites the slots periodically until the process is killed. A failed write is logged, and
+    /// retried in the next round.
     pub(crate) async fn go_on(self) {
         loop {
-            tokio::time::sleep(REWRITE).await;
+            tokio::time::sleep(REWRITE_INTERVAL).await;
             if let Err(error) = self.write().await {
                 eprintln!("a stranger can't write: {error:#}");
             }
@@ -208,6 +214,6 @@ mod tests {
     #[test]
     fn strangers_are_different() {
         assert_ne!(nobody(1).public(), nobody(2).public());
-        assert_ne!(another(&nobody(1), 1).public(), nobody(1).public());
+        assert_ne!(neighbour_key(&nobody(1), 1).public(), nobody(1).public());
     }
 }

@@ -1,7 +1,8 @@
-//! What is shown in the lab: one function a scenario, and the list of all.
+//! The list of all lab scenarios. Each scenario is one function.
 //!
-//! Nodes are started as an operator would: with no flag but those that the scenario is about. Where a
-//! scenario is about one way to find each other, the others are shut in the network, not by a flag.
+//! Nodes are started as an operator would start them, with only the flags that the scenario tests.
+//! A scenario that tests one discovery mechanism blocks the others in the network, instead of
+//! disabling them by flags.
 
 mod age;
 mod alerts;
@@ -76,29 +77,29 @@ pub enum Tier {
     Bench,
 }
 
-/// Something to be shown.
+/// A test or measurement that runs in the lab.
 #[derive(Clone, Copy)]
 pub struct Scenario {
     /// The command that runs it.
     pub tier: Tier,
-    /// What it is called on the command line.
+    /// The scenario's name on the command line.
     pub name: &'static str,
     /// Whether no other test may run beside it. Deadlines with a margin of about a second, and fast
     /// clocks, need an idle machine.
     pub runs_alone: bool,
-    /// How many hosts it needs besides the DHT's.
+    /// The number of hosts that the scenario needs, not counting those of the DHT.
     pub(crate) n_hosts: usize,
-    /// What is asked for.
+    /// The requirement that the scenario's result must meet.
     pub(crate) bound: Bound,
-    /// Does it.
+    /// The function that runs the scenario.
     pub(crate) run: Play,
-    /// What it shows, for people.
+    /// A one-line description for listings and reports.
     pub(crate) shows: &'static str,
 }
 
 type Play = &'static (dyn Fn(&mut World) -> Result<Finding> + Sync);
 
-/// All scenarios, in the order of `all`.
+/// All scenarios, in the order in which the name `all` selects them.
 pub static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
     let families = heal::scenarios().chain(topologies::scenarios()).chain(setups::scenarios());
     SINGLE.iter().copied().chain(families).chain(truth::scenarios()).collect()
@@ -111,10 +112,12 @@ const NONE: Bound = Bound::None;
 const OPEN: Bound = Bound::Open;
 const HALF_SECOND: Bound = Bound::Within(Duration::from_millis(500));
 
-/// Those that aren't made of pairs.
+/// The scenarios that are listed individually. The others are generated from tables in their
+/// modules.
 ///
-/// A bound is that of the simplest scenario of its kind: another DHT, a hostile one, or more interfaces must make no
-/// difference. What has to wait for a time-out or a name server may take 30 s, and what loses packets a minute.
+/// A variant has the same bound as the simplest scenario of its kind, because another DHT, a
+/// hostile DHT or more interfaces must make no difference. A scenario that has to wait for a
+/// timeout or a name server may take 30 s, and one with packet loss may take a minute.
 #[rustfmt::skip]
 const SINGLE: &[Scenario] = &[
     s(Release, "bootstrap",                    2,  speed(2),      &join::bootstrap,                   "a node joins by another's id and address"),
@@ -356,7 +359,8 @@ const fn s(
     Scenario { tier, name, runs_alone: false, n_hosts, bound, run, shows }
 }
 
-/// Returns a scenario that [runs alone](Scenario::runs_alone). Its whole duration adds to its tier's.
+/// Returns a scenario that [runs alone](Scenario::runs_alone). Since nothing runs in parallel with
+/// it, it lengthens its tier by its whole duration.
 const fn alone(
     tier: Tier,
     name: &'static str,
@@ -376,10 +380,12 @@ const fn speed(secs: u64) -> Bound {
     Bound::Speed(Duration::from_secs(secs))
 }
 
-/// The deadline of a wait. It exceeds most bounds, so that a slow run still yields a time.
+/// The default timeout of a wait. It exceeds most bounds, so that a slow run still reports how long
+/// it took.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Those of these names; `all` is all, and `heal-*` all that begin so.
+/// Returns the scenarios that `names` select. `all` selects every scenario, and a pattern such as
+/// `heal-*` selects by prefix.
 pub(crate) fn named(names: &[String]) -> Result<Vec<&'static Scenario>> {
     if names.iter().any(|name| name == "all") {
         return Ok(ALL.iter().collect());
@@ -398,7 +404,8 @@ pub(crate) fn named(names: &[String]) -> Result<Vec<&'static Scenario>> {
     Ok(found)
 }
 
-/// Starts a node on every host, all but the first through the first, and waits until they agree.
+/// Starts a node on every host, with the first as the bootstrap peer of the others, and waits until
+/// they all list each other.
 fn start_through_first(world: &mut World, flags: &[&str]) -> Result<Vec<usize>> {
     world.start(1, flags)?;
     let peer = world.reference(1)?;
@@ -416,7 +423,7 @@ fn converge(world: &mut World) -> Result<()> {
     }
 }
 
-/// The time until the tables of `hosts` hold each other, from `start`.
+/// Waits until `hosts` all list each other, and reports the time from `start` until then.
 fn agreed_since(world: &mut World, hosts: &[usize], start: SystemTime) -> Result<Finding> {
     match world.await_agreement(hosts, PATIENCE)? {
         Ok(agreed_at) => Ok(Finding::took(since(start, agreed_at))),

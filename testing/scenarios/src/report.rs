@@ -37,9 +37,10 @@ pub(crate) enum Figure {
 pub(crate) enum Bound {
     /// The median time is at most this, which follows from the protocol's timers.
     Within(Duration),
-    /// The same, but the time depends on the processor. Only benchmarks apply the bound.
+    /// The median time is at most this, but depends on the processor's speed. Only benchmarks
+    /// enforce the bound.
     Speed(Duration),
-    /// No run counts a violation.
+    /// Every run must count zero violations.
     None,
     /// The figure is only reported.
     Open,
@@ -161,7 +162,7 @@ impl Verdict {
         }
     }
 
-    /// Accepts a time above `bound` if that is a bound on speed.
+    /// Turns `Slow` into `Seen` if `bound` is a `Bound::Speed`, which only benchmarks enforce.
     pub(crate) fn without_speed(self, bound: Bound) -> Self {
         match (self, bound) {
             (Self::Slow(time), Bound::Speed(_)) => Self::Seen(Some(time)),

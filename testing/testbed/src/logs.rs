@@ -1,7 +1,8 @@
-//! A node's own account of its table: the JSON log that it writes to stderr.
+//! Reconstructs the history of a node's table from the JSON log that the node writes to stderr.
 //!
-//! Its timestamps have microseconds and all nodes run on one clock, so what is computed from them is
-//! exact. How often we read the file only delays when we notice.
+//! The timestamps have microsecond resolution, and all nodes share one clock, so times computed
+//! from them are exact. The interval at which the file is read affects only when an event is
+//! noticed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,16 +28,16 @@ pub struct Entry {
     pub event: Event,
 }
 
-/// What happened to whom; each with a node id of 64 hex digits.
+/// A change of the node's neighbours or table. Peers are named by their ids of 64 hex digits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A gossip neighbour was won.
+    /// The node has gained a gossip neighbour.
     NeighbourUp,
-    /// A gossip neighbour was lost.
+    /// The node has lost a gossip neighbour.
     NeighbourDown,
-    /// The table holds one more peer.
+    /// This peer was added to the table.
     Added(String),
-    /// The table holds one peer less.
+    /// This peer was removed from the table.
     Removed(String),
 }
 
@@ -50,11 +51,13 @@ pub struct Log {
     table: Table,
 }
 
-/// Whom the node lists, each with the networks in whose tables it is: several, while their secret is being changed.
+/// The peers that the node lists, each with the networks in which it is listed. Each secret counts
+/// as a network, so there are several during a secret rotation.
 #[derive(Debug, Default)]
 struct Table {
     peers: BTreeMap<String, BTreeSet<String>>,
-    /// The networks that the node is in, and since when these.
+    /// The networks that the node is in. `networks_since` is the time at which this set last
+    /// changed.
     networks: BTreeSet<String>,
     networks_since: Option<SystemTime>,
     /// Whether all networks share one table, which a change of the secret leaves as it is.
@@ -74,7 +77,7 @@ impl Log {
         })
     }
 
-    /// Where it is.
+    /// Returns the path of the log file.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -86,7 +89,7 @@ impl Log {
                 break;
             }
             if let Some((at, line)) = parse(&self.unfinished_line) {
-                let events = self.table.take_in(at, line);
+                let events = self.table.apply(at, line);
                 self.entries.extend(events.into_iter().map(|event| Entry { at, event }));
             }
             self.unfinished_line.clear();
@@ -94,13 +97,13 @@ impl Log {
         Ok(())
     }
 
-    /// When the node won its first neighbour.
+    /// Returns the time at which the node gained its first neighbour.
     pub fn first_neighbour_at(&self) -> Option<SystemTime> {
         let up = self.entries.iter().find(|entry| entry.event == Event::NeighbourUp);
         up.map(|entry| entry.at)
     }
 
-    /// When the node won a neighbour after `start`, if it still has one.
+    /// Returns the time of the latest change of neighbours, if it is after `start` and was a gain.
     pub fn neighbour_after(&self, start: SystemTime) -> Option<SystemTime> {
         let changes = self.entries.iter().rev().take_while(|entry| entry.at > start);
         let is_change = |event: &Event| matches!(event, Event::NeighbourUp | Event::NeighbourDown);
@@ -108,7 +111,7 @@ impl Log {
         (last.event == Event::NeighbourUp).then_some(last.at)
     }
 
-    /// How often a neighbour was won or lost after `start`, up to `end`.
+    /// Returns how often a neighbour was gained or lost after `start`, up to and including `end`.
     pub fn n_neighbour_changes(&self, start: SystemTime, end: SystemTime) -> usize {
         let is_change = |event| matches!(event, &Event::NeighbourUp | &Event::NeighbourDown);
         let is_then = |at| start < at && at <= end;
@@ -131,7 +134,7 @@ impl Log {
         })
     }
 
-    /// When the table held whom, up to `end`.
+    /// Returns the periods during which each peer was in the table. Open periods end at `end`.
     pub fn listed(&self, end: SystemTime) -> BTreeMap<String, Vec<Range<SystemTime>>> {
         let mut listed: BTreeMap<String, Vec<Range<SystemTime>>> = BTreeMap::new();
         for entry in &self.entries {
@@ -155,13 +158,14 @@ impl Log {
         self.table.peers.len()
     }
 
-    /// Since when the node is in one network only, if it is; and in which.
+    /// If the node is in exactly one network, returns that network and the time since which it has
+    /// been the only one.
     pub fn alone_in(&self) -> Option<(&str, SystemTime)> {
         let [only] = &self.table.networks.iter().collect::<Vec<_>>()[..] else { return None };
         Some((only, self.table.networks_since?))
     }
 
-    /// Since when the table holds all `wanted`, if it does; the time of the last addition among them.
+    /// If the table holds all `wanted` peers, returns the time at which the last of them was added.
     pub fn holds_since(&self, wanted: &BTreeSet<String>) -> Option<SystemTime> {
         if !wanted.iter().all(|peer| self.table.peers.contains_key(peer)) {
             return None;
@@ -174,7 +178,7 @@ impl Log {
         last.map(|entry| entry.at)
     }
 
-    /// Since when the table lacks `peer`, after it held it.
+    /// Returns the time at which `peer` was last removed, or `None` if it is listed or never was.
     pub fn lacks_since(&self, peer: &str) -> Option<SystemTime> {
         if self.table.peers.contains_key(peer) {
             return None;
@@ -187,7 +191,7 @@ impl Log {
         last.map(|entry| entry.at)
     }
 
-    /// Who was removed from the table after `at`, each time.
+    /// Returns the id of the peer for each removal from the table after `at`.
     pub fn removed_after(&self, at: SystemTime) -> impl Iterator<Item = &str> {
         let later = self.entries.iter().filter(move |entry| entry.at > at);
         later.filter_map(|entry| match &entry.event {
@@ -210,7 +214,7 @@ pub fn tail(path: &Path) -> String {
     lines[lines.len().saturating_sub(LINES)..].join("\n")
 }
 
-/// What a line says.
+/// The content of a relevant log line.
 #[derive(Debug)]
 enum Line {
     Neighbour(Event),
@@ -222,8 +226,8 @@ enum Line {
 }
 
 impl Table {
-    /// What it means to who sees all networks as one.
-    fn take_in(&mut self, at: SystemTime, line: Line) -> Vec<Event> {
+    /// Applies a log line, and returns the resulting events for the union of all networks' tables.
+    fn apply(&mut self, at: SystemTime, line: Line) -> Vec<Event> {
         match line {
             Line::Neighbour(event) => vec![event],
             Line::Started { version } => {
@@ -264,7 +268,7 @@ impl Table {
     }
 }
 
-/// Reads one line; `None` if it is about something else.
+/// Parses one log line. Returns `None` if the line is irrelevant or malformed.
 fn parse(line: &str) -> Option<(SystemTime, Line)> {
     // Most lines are about something else, and this is cheaper than parsing them.
     if !line.contains("\"event\"") {
@@ -274,7 +278,7 @@ fn parse(line: &str) -> Option<(SystemTime, Line)> {
     let at = parse_timestamp(line.get("timestamp")?.as_str()?)?;
     let fields = line.get("fields")?;
     let field = |name| fields.get(name).and_then(Value::as_str).map(str::to_owned);
-    // Earlier releases don't name it.
+    // Earlier releases do not log the network.
     let (peer, network) = (field("peer"), field("network").unwrap_or_default());
     let line = match fields.get("event")?.as_str()? {
         "neighbour_up" => Line::Neighbour(Event::NeighbourUp),

@@ -46,7 +46,8 @@ fn check_file(layers: Layers, module: &[&str], text: &str) -> Vec<String> {
     let (name, own) = (module.join("/"), module[0]);
     let Some(own_layer) = layer(own) else { return vec![format!("{name}.rs is in no layer")] };
     let code = source::code(text).map(|(_, line)| line).collect::<Vec<_>>().join("\n");
-    // A re-export of the crate root is in no layer, so it cannot hide an import.
+    // A name that the crate root re-exports is in no layer and is rejected, so a re-export cannot
+    // hide an upward import.
     let is_allowed = |to: &&str| *to == own || layer(to).is_some_and(|to| to < own_layer);
     let roots = ["crate::".to_owned(), "super::".repeat(module.len())];
     let paths = roots.iter().flat_map(|root| code.split(root.as_str()).skip(1));

@@ -22,7 +22,7 @@ ExecStart=touch /passed
 ExecStopPost=systemctl --no-block exit 0
 ";
 
-/// Adds a LAN that leads nowhere, since `doctor` fails without a route.
+/// Adds a dummy LAN with a default route, since `doctor` fails without a route.
 const LAN: &str = "
 echo 10.77.0.1 $HOSTNAME >>/etc/hosts
 ip link add lan up type veth peer name other

@@ -1,4 +1,4 @@
-//! Sits in the topic's places in the DHT.
+//! Occupies the DHT slots in which the nodes of a topic publish their records.
 
 use std::{
     collections::BTreeMap, net::SocketAddrV4, ops::Range, str::FromStr, sync::Arc, time::Duration,
@@ -14,25 +14,29 @@ use tokio::time::sleep;
 use super::Role;
 use crate::{guard::is_local, stage::Stage, statements::unix};
 
-/// The sequence number of every record: the greatest, which none replaces on DHT nodes that follow BEP 44.
+/// The sequence number of every record. It is the maximum, so DHT nodes that follow BEP 44 let no
+/// other record replace it.
 const SEQ: i64 = i64::MAX;
-/// What is appended to distributed-topic-tracker's salt for the slots that all nodes know. Origin: docs/internals/protocol.md.
+/// The suffixes of distributed-topic-tracker's salt for the well-known slots. Origin:
+/// docs/internals/protocol.md specifies them.
 const SALT_SUFFIXES: [&[u8]; 3] = [b"", b"connected", b"isolated"];
-/// The same for a slot that is announced, before its number.
-const ANNOUNCED: &[u8] = b"announced";
-/// Most slots that are announced between two rounds of overwriting.
-const MAX_ANNOUNCED_A_ROUND: u16 = 30;
-/// How many clients announce at a time: each waits for its answers. Origin: together they stay below what libtorrent
-/// allows one address in the lab.
+/// The salt suffix of an announced slot. The slot's number follows it.
+const ANNOUNCED_SUFFIX: &[u8] = b"announced";
+/// The maximum number of slots to announce for each minute between two rounds of overwriting.
+const MAX_ANNOUNCED_PER_ROUND: u16 = 30;
+/// The number of DHT clients that announce concurrently. Each waits for its responses before it
+/// sends the next announcement. Origin: together they stay below libtorrent's rate limit for one
+/// address in the lab.
 const N_ANNOUNCERS: usize = 6;
-/// The longest value of a mutable item, in bytes. Origin: BEP 44.
+/// The length of each value that is written, in bytes. Origin: it is close to BEP 44's limit of
+/// 1000 bytes for a mutable item.
 const VALUE_LEN: usize = 900;
-/// How long a DHT node may take to answer. Origin: loopback.
+/// The timeout of a DHT request. Origin: the DHT nodes run on the same machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(300);
-/// Rest between two rounds of overwriting.
-const REST: Duration = Duration::from_millis(500);
+/// The pause between two rounds of overwriting.
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
-/// A DHT node to begin with; only a local one.
+/// The address of a DHT bootstrap node. Parsing accepts only local addresses.
 #[derive(Debug, Clone, Copy)]
 struct DhtNode(SocketAddrV4);
 
@@ -84,9 +88,10 @@ impl Role for DhtSquatter {
             for (minute, is_next) in [(minute, false), (minute + 1, true)] {
                 let places = Slots { dht, topic: &topic, minute, n_own: self.announce };
                 places.squat(&stage, round).await;
-                // Those of this minute are there before it says that it is ready.
+                // The first round announces all slots of the current minute before it prints
+                // `ready`.
                 let is_first = round == 0 && !is_next;
-                let n_more = if is_first { self.announce } else { MAX_ANNOUNCED_A_ROUND };
+                let n_more = if is_first { self.announce } else { MAX_ANNOUNCED_PER_ROUND };
                 let n_done = announced.entry(minute).or_insert(0_u16);
                 let next = *n_done..self.announce.min(n_done.saturating_add(n_more));
                 *n_done = next.end;
@@ -95,30 +100,30 @@ impl Role for DhtSquatter {
             if round == 0 {
                 println!("ready");
             }
-            sleep(REST).await;
+            sleep(ROUND_PAUSE).await;
         }
         Ok(())
     }
 }
 
-/// The topic's places of one minute.
+/// The topic's DHT slots for one minute.
 struct Slots<'a> {
     dht: &'a AsyncDht,
     topic: &'a TopicId,
     minute: u64,
-    /// How many slots it announces itself: those with the lowest numbers.
+    /// The number of slots that the squatter announces itself. They have the numbers 1 to `n_own`.
     n_own: u16,
 }
 
 impl Slots<'_> {
-    /// Overwrites the slots that all know, and those that were announced.
+    /// Overwrites the well-known slots, and the slots that other nodes have announced.
     async fn squat(&self, stage: &Stage, round: u64) {
         let mut announced = self.dht.get_peers(self.info_hash());
         let mut suffixes: Vec<_> = SALT_SUFFIXES.map(<[u8]>::to_vec).into();
         while let Some(peers) = announced.next().await {
-            // Its own are the lowest.
+            // The port is the slot's number. Skip the squatter's own slots, which have the lowest.
             let others = peers.iter().map(SocketAddrV4::port).filter(|port| *port > self.n_own);
-            suffixes.extend(others.map(|port| [ANNOUNCED, &port.to_le_bytes()].concat()));
+            suffixes.extend(others.map(|port| [ANNOUNCED_SUFFIX, &port.to_le_bytes()].concat()));
         }
         suffixes.sort();
         suffixes.dedup();
@@ -128,7 +133,7 @@ impl Slots<'_> {
         }
     }
 
-    /// Overwrites one place with bytes that are no record.
+    /// Overwrites one slot with bytes that are not a valid record.
     async fn overwrite(&self, suffix: &[u8], round: u64) -> Result<()> {
         let key = signing_keypair(self.topic, self.minute);
         let mut value = vec![0; VALUE_LEN];
@@ -138,7 +143,7 @@ impl Slots<'_> {
         Ok(())
     }
 
-    /// Announces slots in which there is nothing.
+    /// Announces slots without storing a record in them.
     async fn announce(&self, stage: &Stage, announcers: &[AsyncDht], numbers: Range<u16>) {
         let numbers: Vec<u16> = numbers.collect();
         for some in numbers.chunks(announcers.len()) {

@@ -1,4 +1,4 @@
-//! Who has no mouse can sort, copy and stay where they are while the table is fetched again.
+//! Checks that a keyboard user can sort and copy, and keeps the focus when the table is refreshed.
 
 use anyhow::{Result, ensure};
 
@@ -8,25 +8,26 @@ use crate::{
     crowd::Crowd,
 };
 
-/// What has the focus, in words.
+/// A script that returns the label or text of the focused element.
 const FOCUSED: &str = "(() => { const at = document.activeElement; \
     return at.getAttribute('aria-label') ?? (at.labels?.[0] ?? at).textContent; })()";
 
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let (browser, crowd) = (&stage.browser, Crowd::gather(5).await?);
     browser.open(&crowd.url).await?;
-    let n_stops = order(browser).await?;
-    sorts(browser).await?;
-    copies(browser, &crowd.url).await?;
-    stays(browser).await?;
-    details(browser).await?;
+    let n_stops = check_tab_order(browser).await?;
+    check_sorting(browser).await?;
+    check_copying(browser, &crowd.url).await?;
+    check_focus_after_refresh(browser).await?;
+    check_details_page(browser).await?;
     browser.leave().await?;
     crowd.close().await;
     Ok(format!("{n_stops} stops in order; sorted, copied and stayed where it was"))
 }
 
-/// From the top: first what leads past the rest, then what is seen from left to right.
-async fn order(browser: &Browser) -> Result<usize> {
+/// Checks the tab order: first the skip link, then the visible controls from left to right. Returns
+/// the number of tab stops checked.
+async fn check_tab_order(browser: &Browser) -> Result<usize> {
     const ORDER: [&str; 11] = [
         "skip to the content",
         "machines",
@@ -49,7 +50,7 @@ async fn order(browser: &Browser) -> Result<usize> {
     Ok(ORDER.len())
 }
 
-async fn sorts(browser: &Browser) -> Result<()> {
+async fn check_sorting(browser: &Browser) -> Result<()> {
     browser.ask::<bool>("(document.querySelector('#to-node').focus(), true)").await?;
     for (direction, url) in [("ascending", "?sort=node"), ("descending", "?sort=-node")] {
         browser.press(Key::Enter).await?;
@@ -69,7 +70,7 @@ async fn sorts(browser: &Browser) -> Result<()> {
     browser.expect("the same after a reload", kept).await
 }
 
-async fn copies(browser: &Browser, url: &str) -> Result<()> {
+async fn check_copying(browser: &Browser, url: &str) -> Result<()> {
     browser.let_read_clipboard(url).await?;
     browser.ask::<bool>("(document.querySelectorAll('tbody .copy')[1].focus(), true)").await?;
     browser.press(Key::Enter).await?;
@@ -86,8 +87,8 @@ async fn copies(browser: &Browser, url: &str) -> Result<()> {
     Ok(())
 }
 
-/// The row that has the focus keeps it, though it is another element now.
-async fn stays(browser: &Browser) -> Result<()> {
+/// Checks that the focus stays on the same row when a refresh replaces the table's elements.
+async fn check_focus_after_refresh(browser: &Browser) -> Result<()> {
     let before: String = browser.ask(FOCUSED).await?;
     browser.ask::<bool>("(window.old = document.activeElement, true)").await?;
     browser.ask::<bool>(POLL).await?;
@@ -97,8 +98,8 @@ async fn stays(browser: &Browser) -> Result<()> {
     Ok(())
 }
 
-/// A name leads to the machine's page, where an address can be copied.
-async fn details(browser: &Browser) -> Result<()> {
+/// Checks that a machine's name links to its page, and that an address can be copied there.
+async fn check_details_page(browser: &Browser) -> Result<()> {
     browser.ask::<bool>("(document.querySelector('tr.own a').focus(), true)").await?;
     browser.press(Key::Enter).await?;
     let is_loaded = "document.readyState === 'complete' && !!document.querySelector('#details')";

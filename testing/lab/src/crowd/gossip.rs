@@ -1,4 +1,5 @@
-//! A gossip link to one real node, by "A minimal gossip member" in docs/internals/protocol.md.
+//! A gossip link to one real node. It implements the section "A minimal gossip member" of
+//! docs/internals/protocol.md.
 
 use anyhow::Result;
 use id_proto::{GossipMessage, Network, iroh_base::EndpointAddr};
@@ -9,11 +10,11 @@ use iroh::{
 
 use super::Shared;
 
-/// `Neighbor` of high priority, without addresses.
+/// An encoded HyParView `Neighbor` request with high priority and no addresses.
 const NEIGHBOUR: &[u8] = &[0, 4, 0, 0];
-/// `Disconnect` by a member that leaves.
+/// An encoded HyParView `Disconnect` from a member that is leaving.
 const DISCONNECT: &[u8] = &[0, 5, 0, 0];
-/// The variant numbers of a broadcast.
+/// The two enum discriminants with which a broadcast frame starts.
 const BROADCAST: [u8; 2] = [1, 0];
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! What a network meets after its first day: absences, damaged files, wrong clocks and expiries.
+//! Problems of a long-lived network: long absences, damaged files, wrong clocks and expiries.
 
 use std::{
     fs,
@@ -35,12 +35,12 @@ fn await_members(world: &World, host: usize, members: &[usize]) -> Result<()> {
     })
 }
 
-/// Returns what a command says on stderr.
-fn messages(world: &World, host: usize, args: &[&str]) -> Result<String> {
+/// Runs `id-cli` on `host`, and returns its stderr.
+fn cli_stderr(world: &World, host: usize, args: &[&str]) -> Result<String> {
     Ok(String::from_utf8(world.cli_command(host, args).output()?.stderr)?)
 }
 
-fn shell_says(world: &World, host: usize, script: &str) -> Result<String> {
+fn shell_output(world: &World, host: usize, script: &str) -> Result<String> {
     let script = format!("exec 2>&1; export ID_NODE_DATA_DIR=\"$ID_CLI_DATA_DIR\"\n{script}");
     let output = world.shell(host, &script).output()?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -56,7 +56,8 @@ fn zero(world: &World, host: usize, files: &[&str]) -> Result<()> {
     Ok(paths.try_for_each(|path| fs::write(&path, vec![0; fs::read(&path)?.len()]))?)
 }
 
-/// An operator returns after the fleet's invitation has expired, and revokes another one offline.
+/// An operator returns after the workers' invitation has expired, and revokes another operator
+/// while it is cut off from the network.
 pub(super) fn stale_operator(world: &mut World) -> Result<Finding> {
     let (laptop, phone, workers) = (2, 3, [4, 5]);
     set_clocks(world, "+0")?;
@@ -82,20 +83,21 @@ pub(super) fn stale_operator(world: &mut World) -> Result<Finding> {
     }
     world.cut(&[laptop])?;
     world.start(laptop, &[])?;
-    let said = messages(world, laptop, &["revoke", "n03"])?;
+    let said = cli_stderr(world, laptop, &["revoke", "n03"])?;
     ensure!(said.contains("revoked: n03"), "it does not work offline: {said}");
     ensure!(said.contains("members stay: spare"), "a closed invitation is not named: {said}");
     world.heal(&[laptop])?;
     until("the invitations are closed", || {
         let is_revoked = roster(world, HUB)?["former"][0]["name"] == "n03";
-        Ok(is_revoked && !messages(world, HUB, &["revoke", "n03"])?.contains("outdated"))
+        Ok(is_revoked && !cli_stderr(world, HUB, &["revoke", "n03"])?.contains("outdated"))
     })?;
     await_one_network(world, &[HUB, laptop, workers[0], workers[1]], &[])?;
     await_members(world, laptop, &workers)?;
     Ok(Finding::count(0))
 }
 
-/// Workers are off beyond their lease. Later their invitation nears its expiry, and is replaced.
+/// Workers stay off for longer than their lease. Later their invitation nears its expiry, and is
+/// replaced.
 pub(super) fn workers(world: &mut World) -> Result<Finding> {
     let (unit, pod) = (2, 3);
     set_clocks(world, "+0")?;
@@ -118,7 +120,7 @@ pub(super) fn workers(world: &mut World) -> Result<Finding> {
     await_members(world, HUB, &[unit, pod])?;
 
     let warning = "expires in 9 days";
-    ensure!(messages(world, HUB, &["members"])?.contains(warning), "members does not warn");
+    ensure!(cli_stderr(world, HUB, &["members"])?.contains(warning), "members does not warn");
     ensure!(world.cli(pod, &["doctor"])?.0.contains("invitation"), "doctor does not warn");
     ensure!(!world.logged(HUB, "invitation_expiring")?.is_empty(), "the log does not warn");
     let metric = "id_invitations{state=\"expiring\"} 1";
@@ -131,13 +133,13 @@ pub(super) fn workers(world: &mut World) -> Result<Finding> {
     await_one_network(world, &[HUB, pod], &[unit])?;
     await_standing(world, unit, "revoked")?;
     let readyz = format!("curl -s -w %{{http_code}} {}/readyz", world.http_addr(unit)?);
-    let said = shell_says(world, unit, &readyz)?;
+    let said = shell_output(world, unit, &readyz)?;
     ensure!(said.contains("revoked") && said.ends_with("503"), "/readyz says {said}");
     Ok(Finding::count(0))
 }
 
-/// Workers behind strict NAT miss their lease and a new secret, and start while their hub is off.
-/// Then each loses files.
+/// Workers behind strict NAT are off while their lease expires and the secret changes, and restart
+/// while their hub is off. Then the roster and keyring files of each are zeroed.
 pub(super) fn behind_nat(world: &mut World) -> Result<Finding> {
     let (unit, pod) = (2, 3);
     world.impair(0, Duration::from_millis(20))?;
@@ -164,7 +166,7 @@ pub(super) fn behind_nat(world: &mut World) -> Result<Finding> {
     world.start(HUB, &[])?;
     invitation(world, HUB, &["--name", "spare"])?;
     let before = secret(world, HUB)?;
-    messages(world, HUB, &["revoke", "--invitation", "spare"])?;
+    cli_stderr(world, HUB, &["revoke", "--invitation", "spare"])?;
     ensure!(secret(world, HUB)? != before, "the revocation has not changed the secret");
     world.stop(&[HUB])?;
     start_both(world)?;
@@ -178,7 +180,8 @@ pub(super) fn behind_nat(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(0))
 }
 
-/// An invitation is revoked with its members, by an operator that has never heard of one of them.
+/// An operator revokes an invitation together with its members, without knowing that a worker has
+/// joined with it.
 pub(super) fn expelled(world: &mut World) -> Result<Finding> {
     let (server, worker) = (2, 3);
     office(world, 2)?;
@@ -188,7 +191,7 @@ pub(super) fn expelled(world: &mut World) -> Result<Finding> {
     world.cut(&[HUB])?;
     world.start(worker, &["join", "--file", &file])?;
     await_members(world, server, &[worker])?;
-    messages(world, HUB, &["revoke", "--invitation", "web", "--with-members", "--timeout", "1"])?;
+    cli_stderr(world, HUB, &["revoke", "--invitation", "web", "--with-members", "--timeout", "1"])?;
     world.heal(&[HUB])?;
     await_standing(world, worker, "expired")?;
     ensure!(
@@ -219,7 +222,7 @@ pub(super) fn power_cut(world: &mut World) -> Result<Finding> {
     ];
     for (host, command) in commands {
         let said =
-            shell_says(world, host, "id-node config set service db=5432,check=none,allow=n01")?;
+            shell_output(world, host, "id-node config set service db=5432,check=none,allow=n01")?;
         let saved = world.data_dir(host).join("saved.toml");
         for files in [&["roster"][..], &["keyring"], &["roster", "keyring"]] {
             world.stop(&[host])?;
@@ -234,7 +237,8 @@ pub(super) fn power_cut(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(0))
 }
 
-/// The clock of a server and then of a worker jumps, until its roster has lost a worker.
+/// The clocks of a server and of a worker jump, so that the roster of each drops another worker.
+/// Measures how long all rosters take to recover after the clocks are corrected.
 pub(super) fn wrong_clock(world: &mut World) -> Result<Finding> {
     let (server, workers) = (2, [3, 4]);
     [server, workers[0]].into_iter().try_for_each(|host| world.set_clock(host, "+0"))?;
@@ -276,7 +280,8 @@ pub(super) fn renumbered(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(start.elapsed()))
 }
 
-/// A guest returns 99 days after its lease, and a permanent member has been dead for as long.
+/// A guest returns 99 days after its lease has expired. A permanent member has been dead for the
+/// whole absence.
 pub(super) fn guest(world: &mut World) -> Result<Finding> {
     let (dead, guest) = (2, 3);
     set_clocks(world, "+0")?;
@@ -296,11 +301,11 @@ pub(super) fn guest(world: &mut World) -> Result<Finding> {
     world.stop(&[HUB, guest])?;
     set_clocks(world, "+100d")?;
     world.start(HUB, &[])?;
-    let said = messages(world, HUB, &["members"])?;
+    let said = cli_stderr(world, HUB, &["members"])?;
     ensure!(said.contains("may still hold the secret (1)"), "members says {said}");
     world.start(guest, &[])?;
     await_standing(world, guest, "expired")?;
-    // A guest that knows of its expiry does not even try.
+    // A guest that knows of its expiry does not try to connect, so delete the files that record it.
     world.stop(&[guest])?;
     for file in ["roster", "admission"] {
         fs::remove_file(world.data_dir(guest).join(file))?;
@@ -314,12 +319,13 @@ pub(super) fn guest(world: &mut World) -> Result<Finding> {
     for step in ["add", "use", "remove"] {
         world.cli(HUB, &["secret", step, "--timeout", "3"])?;
     }
-    let said = messages(world, HUB, &["members"])?;
+    let said = cli_stderr(world, HUB, &["members"])?;
     ensure!(!said.contains("may still hold"), "the advice does not help: {said}");
     Ok(Finding::count(0))
 }
 
-/// `join` runs as process 1, gets a long paste and a long name, and finds a directory for its file.
+/// Runs `join` as in a container: as process 1, with a long pasted line and a long name, and with a
+/// directory in place of the invitation file.
 pub(super) fn container(world: &mut World) -> Result<Finding> {
     world.start(HUB, &["init", "office"])?;
     let file = world.configure(2, &invitation(world, HUB, &["--reusable"])?)?.display().to_string();
@@ -329,19 +335,19 @@ pub(super) fn container(world: &mut World) -> Result<Finding> {
          until grep -q 'still trying' said; do sleep 0.1; done; \
          kill -TERM $(cat /proc/$!/task/$!/children); wait $! || echo ended with $?"
     );
-    let said = shell_says(world, 2, &stop)?;
+    let said = shell_output(world, 2, &stop)?;
     ensure!(said.contains("ended with 143"), "SIGTERM does not end it: {said}");
     world.heal(&[2])?;
-    // The line is longer than Linux's buffer for one.
+    // The pasted line is longer than the line buffer of a Linux terminal.
     let paste = format!(
         ": >shown; export ID_NODE_NAME=$(printf %0200d 0 | tr 0 n); \
          (until grep -q paste shown; do sleep 0.1; done; printf '%5000s' ''; cat {file}; echo; \
           until grep -q 'joined\\|error' shown; do sleep 0.1; done) | \
          script -qfc 'id-node join --file - --no-start' shown"
     );
-    let said = shell_says(world, 2, &paste)?;
+    let said = shell_output(world, 2, &paste)?;
     ensure!(said.contains("joined office as nnn"), "the paste fails");
-    let said = shell_says(world, 2, "mkdir mounted; id-node join --file mounted --no-start")?;
+    let said = shell_output(world, 2, "mkdir mounted; id-node join --file mounted --no-start")?;
     ensure!(said.contains("already in office"), "a directory stops a member: {said}");
     Ok(Finding::count(0))
 }

@@ -38,12 +38,12 @@ struct Machine<'a> {
     name: &'static str,
 }
 
-/// Names the hosts, from 1.
+/// Returns a machine for each name, on hosts 1, 2 and so on.
 fn machines<'a, const N: usize>(world: &'a World, names: [&'static str; N]) -> [Machine<'a>; N] {
     std::array::from_fn(|index| Machine { world, host: index + 1, name: names[index] })
 }
 
-/// Moves the system paths in `line` into the home directory.
+/// Rewrites the system paths in `line` to lie under the home directory.
 fn relocate(line: &str) -> String {
     let dirs = ["/etc/", "/mnt/", "/usr/local/", "/var/"];
     dirs.iter().fold(line.to_owned(), |line, dir| line.replace(dir, &format!("\"$HOME\"{dir}")))
@@ -106,7 +106,8 @@ impl Machine<'_> {
         self.eventually(&format!("id-cli peers --depth 0 --expect {names}"), &[]).map(drop)
     }
 
-    /// Runs a first attempt with a new key, and returns the id that the refusal asks to add.
+    /// Runs `line`, which must be refused because its key is not yet authorized. Returns the id
+    /// that the error message says to add.
     fn refused_id(&self, line: &str) -> Result<String> {
         let (code, output) = self.attempt(line)?;
         let mut words =

@@ -23,11 +23,14 @@ use crate::{report::Finding, world::World};
 const OPERATOR: usize = 1;
 const LAGGARD: usize = 2;
 const READERS: [usize; 2] = [OPERATOR, 4];
-/// How long the laggard lacks the new secret. Origin: longer than the detection of a crash.
+/// How long the laggard, a member that is late to adopt the new secret, stays without it. Origin:
+/// it is longer than failure detection takes.
 const LAG: Duration = Duration::from_secs(15);
-/// The limit of a call beside the laggard. Origin: far below [`LAG`], and far above a loaded run.
+/// The time limit of one `id-cli peers` in the scenario with the laggard. Origin: it is far below
+/// [`LAG`], and far above the command's duration on a loaded machine.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
-/// The revocations of a series, and the most secrets that a node may serve at once during it.
+/// The number of revocations in a series, and the maximum number of secrets that a node may serve
+/// at once during the series.
 const N_REVOCATIONS: usize = 10;
 const MAX_SERVED: usize = 5;
 
@@ -35,7 +38,7 @@ const MAX_SERVED: usize = 5;
 struct Call {
     host: usize,
     time: Range<Instant>,
-    /// Why it is no complete answer.
+    /// A description of the failure, if the command failed or omitted a member.
     fault: Option<String>,
 }
 
@@ -58,18 +61,20 @@ impl Call {
     }
 }
 
-/// Counts the failed and short answers during a revocation.
+/// Counts the peer listings that fail or omit a member during a revocation.
 pub(super) fn lists(world: &mut World) -> Result<Finding> {
     let last = world.n_hosts();
     delay(world)?;
     office(world, last)?;
     let (calls, took) = read_during(world, |world| revoke(world, last))?;
-    Ok(judge(&calls).noting(format!("the revocation took {took:.2?}")))
+    Ok(count_faults(&calls).noting(format!("the revocation took {took:.2?}")))
 }
 
-/// Holds a revocation open, and counts the failed and short answers.
+/// Counts the peer listings that fail or omit a member while a laggard keeps a revocation from
+/// completing.
 ///
-/// The roster has adopted the laggard, which ignores it until a reload names the operator.
+/// The laggard is on the adopted roster, but ignores the roster until a reload of its settings
+/// makes it trust the operator.
 pub(super) fn lists_beside_laggard(world: &mut World) -> Result<Finding> {
     let last = world.n_hosts();
     delay(world)?;
@@ -97,7 +102,8 @@ pub(super) fn lists_beside_laggard(world: &mut World) -> Result<Finding> {
     let is_in_lag = |it: &&Call| lag.contains(&it.time.start) && lag.contains(&it.time.end);
     let complete = || calls.iter().filter(is_in_lag).filter(|it| it.fault.is_none());
     let counts = READERS.map(|host| complete().filter(|it| it.host == host).count());
-    let finding = judge(&calls).noting(format!("complete answers during the lag: {counts:?}"));
+    let finding =
+        count_faults(&calls).noting(format!("complete answers during the lag: {counts:?}"));
     ensure!(!counts.contains(&0), "a reader waits for the laggard: {}", finding.note);
     ensure!(calls.iter().all(|it| it.took() < CALL_LIMIT), "a call is slow: {}", finding.note);
     Ok(finding)
@@ -113,8 +119,8 @@ fn expect_laggard(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Lists the peers without a pause, from before `change` until all members have left the old topic.
-/// `change` revokes the last host.
+/// Lists the peers continuously, from before `change` until all members have left the old topic.
+/// `change` must revoke the last host.
 fn read_during<T>(
     world: &mut World,
     change: impl FnOnce(&World) -> Result<T>,
@@ -136,20 +142,20 @@ fn read_during<T>(
         for reader in readers {
             calls.extend(reader.join().expect("readers do not panic")?);
         }
-        let outcome = outcome.with_context(|| judge(&calls).note)?;
+        let outcome = outcome.with_context(|| count_faults(&calls).note)?;
         Ok((calls, outcome))
     })
 }
 
-fn judge(calls: &[Call]) -> Finding {
+fn count_faults(calls: &[Call]) -> Finding {
     let faults = || calls.iter().filter_map(|it| it.fault.as_deref());
     let slowest = calls.iter().map(Call::took).max().unwrap_or_default();
     let note = format!("{} calls, of which the slowest took {slowest:.2?}", calls.len());
     faults().take(3).fold(Finding::count(faults().count()).noting(note), Finding::noting)
 }
 
-/// Stops a member as soon as it has followed a revocation, and measures until all report its leave.
-/// Then revokes further members in a row.
+/// Stops a member as soon as it has the new secret of a revocation, and measures the time until all
+/// others report its leave. Then revokes more members in quick succession.
 pub(super) fn series(world: &mut World) -> Result<Finding> {
     let (last, leaver) = (world.n_hosts(), world.n_hosts() - 1);
     delay(world)?;
@@ -214,10 +220,12 @@ fn settle(world: &mut World, members: &[usize], start: SystemTime) -> Result<()>
     Ok(())
 }
 
-/// Returns the number of secrets that the node on `host` has served, after each change of it.
+/// Returns the history of the number of secrets that the node on `host` serves, with one value for
+/// each change.
 fn n_served(world: &World, host: usize) -> Result<Vec<usize>> {
     let mut steps = Vec::new();
-    // In this order, a change between the two reads cannot lower a count below the true one.
+    // Read the `network_left` events first. An event that is logged between the two reads then
+    // cannot make a count too low.
     for (event, is_entry) in [("network_left", false), ("serving", true)] {
         steps.extend(world.logged(host, event)?.into_iter().map(|at| (at, is_entry)));
     }

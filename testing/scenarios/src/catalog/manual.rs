@@ -1,4 +1,5 @@
-//! Extracts the shell commands of the manual, and accounts for each one in the guides.
+//! Extracts the manual's shell commands, and checks that each is either executed by a scenario or
+//! listed as exempt.
 
 use anyhow::{Context, Result};
 
@@ -24,7 +25,8 @@ const EXEMPT: &[[&str; 4]] = &[
 const RESTORE: &str = "Restore, or move to another machine";
 const JOIN: &str = "Join an operator's network";
 
-/// Declares the executed pages. The compiler warns of one that no scenario uses.
+/// Declares a constant for each page that scenarios execute, with its number of commands. The
+/// compiler warns about a constant that no scenario uses.
 macro_rules! executed {
     ($($name:ident: $page:literal, $n:literal;)*) => {
         $(pub(super) const $name: Section<$n> = Section {
@@ -106,7 +108,8 @@ fn blocks(text: &str) -> impl Iterator<Item = [&str; 3]> {
     })
 }
 
-/// Returns the commands that are not exempt with their headings, without prompts and comments.
+/// Returns each command that is not exempt, together with its heading. Prompts and comments are
+/// removed.
 fn commands<'a>(page: &str, text: &'a str) -> Vec<(&'a str, String)> {
     let mut found: Vec<(_, String)> = Vec::new();
     for [heading, label, body] in blocks(text).filter(|it| !NOT_SHELL.contains(&it[1])) {

@@ -1,7 +1,9 @@
-//! Reads every surface without a pause, during routine work and faults.
+//! Continuously queries every surface, that is, every interface that lists peers, during routine
+//! administration and faults.
 //!
-//! The invariant: an answer that claims success has every database. These hosts were listed before,
-//! and stay up and reachable.
+//! The invariant is that an answer that claims success lists every database host. These hosts are
+//! listed before the queries begin, and stay up and reachable. An answer that omits one is called
+//! short.
 
 use std::{
     ops::Range,
@@ -22,10 +24,10 @@ use super::{
 };
 use crate::{report::Finding, world::World};
 
-/// The hosts with readers. The first is the operator, and the second suffers the faults.
+/// The two hosts that are queried: the operator, and the host into which faults are injected.
 const OPERATOR: usize = 1;
-const PATIENT: usize = 2;
-/// Half of a round trip.
+const FAULTY_HOST: usize = 2;
+/// The one-way delay of each packet.
 pub(super) const DELAY: Duration = Duration::from_millis(20);
 const HTTP: [&str; 2] = ["--http", "0.0.0.0:9479"];
 const DNS: [&str; 2] = ["--dns", "127.0.0.1:8600"];
@@ -79,7 +81,7 @@ fn begin(step: &'static str) {
     *STEP.lock().unwrap_or_else(PoisonError::into_inner) = step;
 }
 
-/// What happens during a history.
+/// The kinds of change that happen while the surfaces are queried.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Work {
     /// Joins and revocations.
@@ -88,16 +90,16 @@ pub(crate) enum Work {
     Mixed,
 }
 
-/// Counts the short answers that claim success.
+/// Counts the answers that claim success but omit a database.
 pub(crate) fn history(world: &mut World, n_revocations: usize, work: Work) -> Result<Finding> {
-    let databases = PATIENT + 1..world.n_hosts();
-    found(world, databases.clone())?;
+    let databases = FAULTY_HOST + 1..world.n_hosts();
+    start_network(world, databases.clone())?;
     let names: Vec<_> = databases.map(|host| format!("n{host:02}")).collect();
-    // The README's script has a thread of its own. So has `/peers.json` during faults: it never
-    // waits, and so sees the brief states of a recovery.
+    // The first surface, which is the README's script, gets its own thread. With faults, so does
+    // `/peers.json`: it responds without waiting, and so exposes the brief states of a recovery.
     let mut groups =
-        vec![(OPERATOR, &SURFACES[..1]), (OPERATOR, &SURFACES[1..]), (PATIENT, &SURFACES[..])];
-    groups.extend((work == Work::Mixed).then_some((PATIENT, &SURFACES[4..5])));
+        vec![(OPERATOR, &SURFACES[..1]), (OPERATOR, &SURFACES[1..]), (FAULTY_HOST, &SURFACES[..])];
+    groups.extend((work == Work::Mixed).then_some((FAULTY_HOST, &SURFACES[4..5])));
     let mut threads = Vec::from_iter(groups.into_iter().map(|(host, all)| {
         Vec::from_iter(all.iter().map(|it| Reader::new(world, host, *it, &names)))
     }));
@@ -134,14 +136,17 @@ pub(crate) fn history(world: &mut World, n_revocations: usize, work: Work) -> Re
     Ok(Finding::count(n_all).noting(note))
 }
 
-fn found(world: &mut World, databases: Range<usize>) -> Result<()> {
+fn start_network(world: &mut World, databases: Range<usize>) -> Result<()> {
     world.impair(0, DELAY)?;
     world.mute_mdns()?;
     world.start(OPERATOR, &[["init", "office"], ["--listen-port", "4433"], HTTP, DNS].concat())?;
-    for host in [PATIENT].into_iter().chain(databases) {
+    for host in [FAULTY_HOST].into_iter().chain(databases) {
         let invitation = invitation(world, OPERATOR, &["--name", &format!("n{host:02}")])?;
-        let role =
-            if host == PATIENT { DNS } else { ["--tag=role=db", "--service=db=5432,check=none"] };
+        let role = if host == FAULTY_HOST {
+            DNS
+        } else {
+            ["--tag=role=db", "--service=db=5432,check=none"]
+        };
         world.start(host, &[["join", &invitation], HTTP, role].concat())?;
     }
     let invitation = invitation(world, OPERATOR, &["--name", "library"])?;
@@ -169,25 +174,25 @@ fn perform(world: &mut World, n_revocations: usize, work: Work) -> Result<()> {
         world.expect(OPERATOR, &["secret", step, "--timeout", "60"], 0)?;
     }
     begin("the reload");
-    world.reload(PATIENT)?;
+    world.reload(FAULTY_HOST)?;
     for is_crash in [false, true] {
         begin(if is_crash { "the crash" } else { "the restart" });
         if is_crash {
-            world.kill(&[PATIENT])
+            world.kill(&[FAULTY_HOST])
         } else {
-            world.stop(&[PATIENT])?
+            world.stop(&[FAULTY_HOST])?
         }
-        world.start(PATIENT, &[])?;
+        world.start(FAULTY_HOST, &[])?;
         await_agreement(world, &world.running())?;
     }
     begin(ISOLATION);
-    world.cut(&[PATIENT])?;
+    world.cut(&[FAULTY_HOST])?;
     until("the isolated node lists no peer", || {
-        Ok(world.document(PATIENT, &["status"])?["status"]["table_size"] == 0)
+        Ok(world.document(FAULTY_HOST, &["status"])?["status"]["table_size"] == 0)
     })?;
-    expect_refusal(world, PATIENT)?;
+    expect_refusal(world, FAULTY_HOST)?;
     begin("the recovery");
-    world.heal(&[PATIENT])?;
+    world.heal(&[FAULTY_HOST])?;
     await_agreement(world, &world.running())
 }
 
@@ -205,9 +210,9 @@ struct Reader<'a> {
     label: String,
     script: Command,
     names: &'a [String],
-    /// Whether it is the patient's DNS server, which serves only the addresses that it can reach. It
-    /// may find that it reaches none before its node counts as isolated.
-    needs_reach: bool,
+    /// Whether this is the faulty host's DNS server, which returns only addresses that it can
+    /// reach. It may find them all unreachable before its node counts as isolated.
+    omits_unreachable: bool,
     n_complete: usize,
     n_refused: usize,
     /// What the last read has printed on stderr.
@@ -223,7 +228,7 @@ impl<'a> Reader<'a> {
         (surface, script): (&str, &str),
         names: &'a [String],
     ) -> Self {
-        // The nodes share the processors with the readers, and come first.
+        // The readers share the processors with the nodes, so they run at a lower priority.
         let mut script = world.shell(host, &format!("renice -n 10 $$ >/dev/null\n{script}"));
         script.env(
             "NAMES",
@@ -234,7 +239,7 @@ impl<'a> Reader<'a> {
             label,
             script,
             names,
-            needs_reach: host == PATIENT && surface == "DNS",
+            omits_unreachable: host == FAULTY_HOST && surface == "DNS",
             n_complete: 0,
             n_refused: 0,
             messages: String::new(),
@@ -256,7 +261,7 @@ impl<'a> Reader<'a> {
         match self.read()?.map(|it| n_missing(&it, self.names)) {
             None => self.n_refused += 1,
             Some(0) => self.n_complete += 1,
-            Some(_) if self.needs_reach && step() == ISOLATION => self.n_refused += 1,
+            Some(_) if self.omits_unreachable && step() == ISOLATION => self.n_refused += 1,
             Some(n) => {
                 let (ended, said) = (step(), self.messages.trim());
                 self.short.push(format!("{n} missing, read from {began} to {ended}: {said}"));

@@ -13,7 +13,8 @@ use crate::{
     world::{CREDENTIALS, World},
 };
 
-/// Only the proxy resolves and reaches the relay. Counts credentials in the most verbose logs.
+/// Runs nodes that can resolve and reach the relay only through a proxy. Counts the lines of their
+/// trace-level logs that contain credentials.
 pub(super) fn proxy(world: &mut World) -> Result<Finding> {
     let (relay, proxy) = (world.start_own_relay()?, world.start_proxy()?);
     world.allow_only_proxy()?;
@@ -34,7 +35,8 @@ pub(super) fn proxy(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(leaks.clone().count()).noting(leaks.take(1).collect::<String>()))
 }
 
-/// The proxy doesn't lead to the relay, which is reachable directly, and starts after the first node.
+/// A proxy is configured, but the relay can only be reached directly. The relay starts after the
+/// first node.
 pub(super) fn unneeded_proxy(world: &mut World) -> Result<Finding> {
     let proxy = world.start_proxy()?;
     world.network().filter("meta l4proto udp drop")?;

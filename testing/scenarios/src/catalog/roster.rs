@@ -25,7 +25,7 @@ pub(super) fn invite(world: &mut World, by: usize, host: usize) -> Result<()> {
     world.start(host, &["join", &invitation])
 }
 
-/// Host 3 needs 4 s for each sync, while a member is revoked from a terminal.
+/// Delays each `fsync` of host 3 by 4 s, while a member is revoked from a terminal.
 pub(crate) fn slow_disk(world: &mut World) -> Result<Finding> {
     office(world, 4)?;
     let (pid, attached) = (world.pid(3)?, world.file("attached"));
@@ -50,7 +50,7 @@ pub(crate) fn slow_disk(world: &mut World) -> Result<Finding> {
     let shown = revoke.join().expect("capture does not panic")?;
     ensure!(shown.contains(" of 3 nodes have the new secret"), "no progress in {shown:?}");
     ensure!(fs::read_to_string(world.file("syncs"))?.contains("fsync("), "no sync was delayed");
-    // Each has removed the revoked member.
+    // Subtract one, since each node is expected to remove the revoked member.
     let n_removed = |host| Ok(world.logged(host, "peer_removed")?.len().saturating_sub(1));
     let n_lost = [1, 2].into_iter().map(n_removed).sum::<Result<usize>>()?;
     let n_slow = usize::from(slowest > Duration::from_secs(2));
@@ -61,7 +61,7 @@ pub(super) fn await_agreement(world: &mut World, hosts: &[usize]) -> Result<()> 
     world.await_agreement(hosts, PATIENCE)?.map(drop).map_err(anyhow::Error::msg)
 }
 
-/// Waits until `is_met`, which `what` describes.
+/// Polls until `is_met` returns true. `what` describes the condition in the error of a timeout.
 pub(super) fn until(what: &str, mut is_met: impl FnMut() -> Result<bool>) -> Result<()> {
     let met = poll(Instant::now() + 2 * PATIENCE, REST, || Ok(is_met()?.then_some(())))?;
     met.with_context(|| format!("it never happens that {what}"))
@@ -72,7 +72,8 @@ pub(super) fn secret(world: &World, host: usize) -> Result<String> {
     Ok(world.cli(host, &["secret", "show"])?.0.trim().to_owned())
 }
 
-/// Waits until `hosts` have one secret that `thieves` lack, and no unfinished work.
+/// Waits until `hosts` use the same secret, have no change of it pending, and list each other.
+/// Fails if one of `thieves` has that secret too.
 pub(super) fn await_one_network(
     world: &mut World,
     hosts: &[usize],
@@ -113,9 +114,9 @@ fn listed(world: &World, host: usize, list: &str, field: &str) -> Result<Vec<Str
     Ok(items.filter_map(|it| it[field].as_str().map(str::to_owned)).collect())
 }
 
-/// Returns when the last of `hosts` first changed its secrets after `start`. A node logs that once it
-/// refuses the revoked id and all other holders of the old secret.
-fn in_force(world: &World, hosts: &[usize], start: SystemTime) -> Result<Duration> {
+/// Returns the time from `start` until a revocation is in force on all `hosts`. A node logs
+/// `secrets_changed` once it refuses the revoked id and all other holders of the old secret.
+fn time_until_in_force(world: &World, hosts: &[usize], start: SystemTime) -> Result<Duration> {
     let mut times = Vec::new();
     until("the revocation is in force on all", || {
         let first = |host: &usize| {
@@ -127,7 +128,7 @@ fn in_force(world: &World, hosts: &[usize], start: SystemTime) -> Result<Duratio
     Ok(since(start, times.into_iter().flatten().max().unwrap_or(start)))
 }
 
-/// Six commands lead from nothing to three machines, of which one is revoked.
+/// Founds a network, invites two machines and revokes one of them, in six commands.
 pub(super) fn short_path(world: &mut World) -> Result<Finding> {
     office(world, 3)?;
     let can_fetch = payroll(world, 2)?;
@@ -136,7 +137,7 @@ pub(super) fn short_path(world: &mut World) -> Result<Finding> {
     world.expect(2, &["revoke", "n03"], 1)?;
     let start = SystemTime::now();
     world.expect(1, &["revoke", "n03"], 0)?;
-    let took = in_force(world, &[1, 2], start)?;
+    let took = time_until_in_force(world, &[1, 2], start)?;
     ensure!(!can_fetch(world, 3)?, "the revoked machine fetches the file under a new id");
     await_one_network(world, &[1, 2], &[3])?;
     ensure!(listed(world, 2, "members", "name")? == ["n01", "n02"], "the members differ");
@@ -156,9 +157,9 @@ pub(super) fn revocation_speed(world: &mut World) -> Result<Finding> {
     world.stop(&[2])?;
     let (live, start) = ([1].into_iter().chain(3..n).collect::<Vec<_>>(), SystemTime::now());
     world.expect(1, &["revoke", &format!("n{n:02}")], 0)?;
-    let (took, command) = (in_force(world, &live, start)?, start.elapsed()?);
+    let (took, command) = (time_until_in_force(world, &live, start)?, start.elapsed()?);
     world.start(2, &[])?;
-    let returned = in_force(world, &[2], world.started_at(2)?)?;
+    let returned = time_until_in_force(world, &[2], world.started_at(2)?)?;
     await_agreement(world, &(1..n).collect::<Vec<_>>())?;
     let note = format!(
         "the command took {command:.2?}; in force {returned:.2?} after a returning node's start"
@@ -272,7 +273,7 @@ pub(super) fn adoption(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(0))
 }
 
-/// Measures a roster of 10,000 invited members, beside one of three.
+/// Measures a roster of 10,000 invited members, and one of three members for comparison.
 pub(super) fn ten_thousand(world: &mut World) -> Result<Finding> {
     const REST_TIME: Duration = Duration::from_secs(660);
     // Host 1 to 3 get the large roster, and 4 to 6 a small one. 7 to 9 have only a secret.
@@ -307,7 +308,7 @@ pub(super) fn ten_thousand(world: &mut World) -> Result<Finding> {
     let n_members = world.document(1, &["members"])?["members"].as_array().map(Vec::<Value>::len);
     let (listing, start) = (start.elapsed()?, SystemTime::now());
     world.expect(1, &["revoke", "n03"], 0)?;
-    let (revocation, command) = (in_force(world, &[1, 2], start)?, start.elapsed()?);
+    let (revocation, command) = (time_until_in_force(world, &[1, 2], start)?, start.elapsed()?);
     Ok(Finding::took(joins[0].max(joins[1])).noting(format!(
         "{n_members:?} members in {size} bytes; joins, large then small: {joins:.2?}; operator's start {:.2?}\n\
          B/s at rest with a large, a small and no roster: {rates:?}\n\

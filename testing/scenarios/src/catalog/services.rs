@@ -109,7 +109,7 @@ pub(super) fn errors(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(0))
 }
 
-/// A key works from when `service-user` names it until it is removed.
+/// Checks that a key can use services only while the setting `service-user` lists it.
 fn other_user(world: &World) -> Result<()> {
     capture(&mut world.shell(1, &format!("umask 077; echo {} >key", "07".repeat(32))))?;
     let key = format!("--key {}", world.file("key").display());
@@ -199,7 +199,7 @@ pub(super) fn streams(world: &mut World) -> Result<Finding> {
     ensure!(child.wait()?.code() == Some(1), "a reset counts as success");
 
     serve(backend, echo);
-    // This process holds both ends of each.
+    // This process holds both sockets of each of the 500 connections.
     rlimit::increase_nofile_limit(2048)?;
     let many = (0..500).map(|_| connect(world, 1, 9000)).collect::<Result<Vec<_>>>()?;
     many.iter().try_for_each(ping)?;
@@ -207,7 +207,7 @@ pub(super) fn streams(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(0))
 }
 
-/// Sends `data` and its end, and checks that both arrive.
+/// Sends `data` and shuts down the write half. Checks that the receiver gets the data and then EOF.
 fn transfer(data: &[u8], mut from: &TcpStream, mut to: impl Read) -> Result<()> {
     let mut received = Vec::new();
     thread::scope(|scope| {
@@ -228,7 +228,7 @@ fn served_by(world: &World, port: u16) -> Result<Vec<usize>> {
 
 pub(super) fn failover(world: &mut World) -> Result<Finding> {
     let webs = [Web::start(world, 2)?, Web::start(world, 3)?];
-    // Host 1 claims the name too, but has no backend.
+    // Host 1 also offers the service `web`, but no backend listens on its port.
     office(world, &["service = 'web=1,check=none'", WEB, WEB])?;
     await_up(world, 1, 3)?;
     let _forwarders = [forward(world, 1, "80 web")?, forward(world, 1, "81 web --on @n03")?];
@@ -275,13 +275,15 @@ pub(super) fn revoked(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(took))
 }
 
-/// Writes the block of the guides to services and DNS that starts with `first` to the file `name`.
+/// Finds the code block that starts with `first` in the guides to services and DNS, and writes it
+/// to the file `name`.
 fn write_recipe(world: &World, name: &str, first: &str) -> Result<()> {
     use super::manual::{DNS, SERVICES};
     Ok(fs::write(world.file(name), SERVICES.recipe(first).or_else(|_| DNS.recipe(first))?)?)
 }
 
-/// A newcomer's announcement can overtake its admission. Here the operator admits it by hand.
+/// A newcomer's announcement can reach a member before the roster record that admits the newcomer.
+/// To force that order, the operator admits the newcomer manually.
 pub(super) fn newcomer(world: &mut World) -> Result<Finding> {
     (1..=2).try_for_each(|host| listen(world, host, 7).map(|it| serve(it, echo)))?;
     world.start(1, &["init", "office", "--service", "db=7,check=none,allow=n02"])?;

@@ -151,7 +151,8 @@ fn advertised(world: &mut World) -> Result<()> {
     verify(world, |_| true)
 }
 
-/// A container publishes another port than it binds: `doctor` on another host names it, and the advice works.
+/// A container's published port differs from the port that it binds. Checks that `doctor` on
+/// another host reports the unreachable peer, and that its advice works.
 pub(super) fn unadvertised(world: &mut World) -> Result<Finding> {
     for host in [1, 2] {
         world.add_site(Site::behind(Nat::Forwarding(OTHER_PORT), DOCKER_SUBNET, host))?;
@@ -225,11 +226,12 @@ fn await_outer_addrs(world: &World, hosts: &[usize]) -> Result<()> {
     Ok(())
 }
 
-/// Checks all hosts, given the ones that other hosts can dial.
+/// Checks the listing of every host. `is_dialable` says which hosts the others must be able to
+/// dial.
 fn verify(world: &mut World, is_dialable: fn(usize) -> bool) -> Result<()> {
     converge(world)?;
     let world = &*world;
-    // A crawl waits 5 s for a peer that can't be dialled.
+    // Check three hosts at a time, because each crawl waits 5 s for a peer that can't be dialled.
     for hosts in world.running().chunks(3) {
         thread::scope(|scope| {
             let spawn = |&host| scope.spawn(move || verify_host(world, host, is_dialable));

@@ -1,4 +1,4 @@
-//! The sources of `peers`, and the advice when no source leads to a peer.
+//! The ways in which `id-cli peers` finds its first node, and its advice when it finds none.
 
 use anyhow::{Result, ensure};
 use id_testbed::project::capture;
@@ -37,7 +37,8 @@ pub(crate) fn flags(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(0))
 }
 
-/// Host 1 has no bootstrap peer, and host 2 a bare id.
+/// Two private nodes cannot find each other: host 1 has no bootstrap peer, and host 2 has only an
+/// id without an address. Both must suggest `--internet`.
 pub(crate) fn lan_only(world: &mut World) -> Result<Finding> {
     world.mute_mdns()?;
     world.start(1, &PRIVATE)?;

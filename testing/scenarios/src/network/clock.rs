@@ -1,5 +1,5 @@
-//! Hosts whose clock is another one. A namespace of its own shifts no wall clock, so libfaketime does it,
-//! in each program there.
+//! Gives hosts a clock that differs from the real one. Linux namespaces cannot shift the wall
+//! clock, so libfaketime is preloaded into each program on such a host.
 
 use std::{
     fs,
@@ -11,16 +11,16 @@ use anyhow::{Context, Result};
 
 use super::Network;
 
-/// Where Debian's package leaves the library, by architecture.
-const PLACES: [&str; 3] = [
+/// The paths at which Debian's package installs libfaketime, depending on the architecture.
+const LIBFAKETIME_PATHS: [&str; 3] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
     "/usr/lib/faketime/libfaketimeMT.so.1",
 ];
 
-/// Returns the library that changes a clock.
+/// Returns the path of libfaketime.
 fn library() -> Result<PathBuf> {
-    let found = PLACES.iter().map(PathBuf::from).find(|place| place.exists());
+    let found = LIBFAKETIME_PATHS.iter().map(PathBuf::from).find(|place| place.exists());
     found.context("libfaketime is missing (package libfaketime)")
 }
 
@@ -44,8 +44,8 @@ impl Network {
         self.replace(&self.clock_file(), "+0 x1")
     }
 
-    /// Sets controlled clocks to `ahead` of the real time, and runs them and their timers at `speed` times the normal
-    /// speed.
+    /// Sets the controlled clocks to the real time plus `ahead`, and runs them and their timers at
+    /// `speed` times the normal speed.
     ///
     /// An absolute time is set each time, because a program notices a change only when it next reads its clock. That
     /// delay would otherwise add up, and the nodes' clocks would drift apart.
@@ -62,7 +62,8 @@ impl Network {
         Ok(fs::rename(new, file)?)
     }
 
-    /// The variables by which a program on `host` gets its clock.
+    /// Returns the environment variables that make libfaketime set the clock of a program on
+    /// `host`.
     pub(super) fn clock_variables(&self, host: usize) -> Vec<String> {
         let Ok(library) = library() else {
             return Vec::new();
@@ -95,7 +96,8 @@ impl Network {
     }
 }
 
-/// Shifts the wall clock only, as the variable `source` says. Durations stay what they are.
+/// Returns the variables that shift only the wall clock, by the offset that the assignment `source`
+/// provides. The monotonic clock is unaffected.
 fn shifted(source: &str) -> Vec<String> {
     ["FAKETIME_DONT_FAKE_MONOTONIC=1", "DONT_FAKE_MONOTONIC=1", source].map(str::to_owned).to_vec()
 }

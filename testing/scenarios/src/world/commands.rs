@@ -1,4 +1,4 @@
-//! An administrator's commands, and the mishaps that accompany them.
+//! Runs an administrator's commands on the lab's hosts, and simulates mishaps such as a full disk.
 
 use std::{
     fs::{self, File},
@@ -66,7 +66,8 @@ impl World {
         shell
     }
 
-    /// Starts such a script. It is killed when the result is dropped.
+    /// Starts a script in the environment that `shell` sets up. It is killed when the result is
+    /// dropped.
     pub(crate) fn start_shell(&self, host: usize, script: &str) -> Result<Program> {
         Program::start(&self.watchdog, &mut self.shell(host, script))
     }
@@ -115,7 +116,7 @@ impl World {
         pass(Command::new("mount").args(["-t", "tmpfs", "-o", "size=2m,mode=700", "lab"]).arg(&dir))
     }
 
-    /// Fills that disk, or frees it again.
+    /// Fills the disk that `use_small_disk` has mounted, or frees it again.
     pub(crate) fn set_disk_full(&self, host: usize, is_full: bool) -> Result<()> {
         let path = self.data_dir(host).join("something-else");
         if !is_full {
@@ -128,8 +129,8 @@ impl World {
         }
     }
 
-    /// Replaces the data directory of `to` by the files of `from`. Either may be a number that no
-    /// host has, for a backup.
+    /// Replaces the data directory of host `to` by a copy of that of host `from`. Either number may
+    /// belong to no host, in which case its directory serves as a backup.
     pub(crate) fn copy_data_dir(&self, from: usize, to: usize) -> Result<()> {
         let _ = fs::remove_dir_all(self.data_dir(to));
         pass(Command::new("cp").arg("-a").arg(self.data_dir(from)).arg(self.data_dir(to)))

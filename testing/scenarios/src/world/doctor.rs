@@ -1,4 +1,4 @@
-//! What is done to a host that a doctor is called to, and the doctor.
+//! Runs `id-cli doctor`, and injects the faults that it has to diagnose.
 
 use std::{
     fs,
@@ -13,10 +13,10 @@ use serde_json::Value;
 use super::World;
 use crate::network::addr;
 
-/// What a doctor says.
+/// The result of one run of `id-cli doctor`.
 #[derive(Debug)]
 pub(crate) struct Report {
-    /// The document.
+    /// The report that `--json` prints.
     pub(crate) json: Value,
     pub(crate) exit_code: Option<i32>,
     pub(crate) took: Duration,
@@ -36,12 +36,14 @@ impl World {
         Ok(Report { json, exit_code: output.status.code(), took })
     }
 
-    /// Drops all UDP from and to `host`, somewhere on its way; TCP passes. Needs nft.
+    /// Drops all UDP from and to `host` in the network, outside the host's own firewall. TCP
+    /// passes. Needs nft.
     pub(crate) fn block_udp(&self, host: usize) -> Result<()> {
         self.network.block_udp(host)
     }
 
-    /// The firewall of `host` itself: these rules for what comes in, and none for its own packets to itself. Needs nft.
+    /// Replaces the firewall of `host` by these rules for inbound packets. Loopback traffic is
+    /// always accepted. Needs nft.
     pub(crate) fn set_firewall(&self, host: usize, rules: &str) -> Result<()> {
         let path = self.files.join(format!("firewall{host:02}"));
         let chain = "type filter hook input priority 0; policy accept;\niifname lo accept\n";
@@ -74,7 +76,7 @@ impl World {
         self.network.set_clock(host, offset)
     }
 
-    /// Starts a peer of a newer protocol on `host`, and returns how to name it.
+    /// Starts a peer of a newer protocol version on `host`, and returns its `ID@ADDRESS`.
     pub(crate) fn start_newer_peer(&mut self, host: usize) -> Result<String> {
         let bind = format!("{}:4433", addr(host));
         self.help(host, "newer-peer", &["newer-peer", "--bind", &bind])?;

@@ -1,4 +1,4 @@
-//! One role against a network of its own, and what was measured meanwhile.
+//! Runs one adversary role against a fresh network, and measures its effect on the honest nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,30 +25,33 @@ use super::{
     verdict::MAX_REST_MIB,
 };
 
-/// How long the nodes may take to know each other.
+/// The time limit for all nodes to list each other.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
-/// How long they are left alone before, so that what joining costs is over.
+/// The idle time before the attack, which keeps the cost of joining out of the measurements.
 const SETTLE: Duration = Duration::from_secs(5);
-/// How long they are left alone after, at least. Origin: a guess; idle time-outs act within seconds.
-const REST_AFTER: Duration = Duration::from_secs(10);
-/// How long they may take to give back what they took. Origin: a stranger that says that it announces
-/// itself every 30 s is believed for 120 s, and waits as long again to be dialled; then somebody looks at
-/// memory every half minute.
-const REST_LIMIT: Duration = Duration::from_secs(300);
-/// How often memory is looked at.
-const LOOK: Duration = Duration::from_millis(200);
-/// How much longer than it was told a program may take to end.
+/// The minimum idle time after the attack. Origin: this is a guess, based on idle timeouts expiring
+/// within seconds.
+const MIN_RECOVERY: Duration = Duration::from_secs(10);
+/// The time limit for the nodes to release the memory that the attack made them allocate. Origin: a
+/// node keeps a stranger that announces an interval of 30 s for 120 s, and the probe of that
+/// stranger may wait as long again. The node then trims its heap within 30 s.
+const RECOVERY_LIMIT: Duration = Duration::from_secs(300);
+/// The interval at which the nodes' memory is sampled.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a program may overrun the duration that it was given.
 const END_GRACE: Duration = Duration::from_secs(20);
-/// A role that is crawled goes on behind the honest caller's time for as long as the crawl may take.
+/// The crawl of a role starts after the prober has finished, so the role runs longer than the
+/// prober by the crawl's timeout plus this margin.
 const CRAWL_MARGIN: Duration = Duration::from_secs(5);
 
 const PRIVATE: [&str; 4] = ["--topic", "orchard", "--topic-secret", "correct horse battery staple"];
 const OUTSIDER: [&str; 2] = ["--topic", "orchard"];
 
-/// How much longer nodes wait between two announcements for each that they know. Origin: docs/internals/protocol.md.
+/// The announcement interval is at least this many seconds for each node of the network. Origin:
+/// this is the lower limit of the factor in docs/internals/protocol.md.
 const SECS_PER_NODE: u64 = 2;
 
-/// The programs, and the terms that they play on.
+/// The paths of the programs, and the parameters of each run.
 #[derive(Debug)]
 pub(super) struct Network {
     node: PathBuf,
@@ -58,7 +61,7 @@ pub(super) struct Network {
     terms: Terms,
 }
 
-/// How many nodes, for how long, and how often they announce themselves.
+/// The number of nodes, the duration of the attack, and the nodes' announcement interval.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Terms {
     pub(super) n_nodes: u8,
@@ -66,33 +69,36 @@ pub(super) struct Terms {
     pub(super) interval_secs: u64,
 }
 
-/// What was measured.
+/// The measurements of one run.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     /// How often the nodes announced themselves, in seconds.
     pub(super) interval_secs: u64,
-    /// Removals of honest peers from the tables of honest nodes, and those that lack one in the end.
+    /// The number of times that an honest node removed an honest peer. A node that lacks an honest
+    /// peer at the end counts at least once.
     pub(super) lost: usize,
-    /// The greatest growth of a node's memory, while it lasted and after a rest, in MiB.
+    /// The largest growth of any node's memory in MiB: at its peak, and after the recovery period.
     pub(super) peak_growth_mib: f64,
     pub(super) rest_growth_mib: f64,
-    /// How long after the end it was back within the bound, or was waited for.
+    /// The time from the end of the attack until memory was back within its bound, or until the
+    /// wait for that timed out.
     pub(super) rest: Duration,
-    /// What the honest caller and the hostile program say of themselves.
+    /// The JSON summaries of the prober, which is the honest client, and of the adversary.
     pub(super) probe: Value,
     pub(super) adversary: Value,
     /// How much each counter grew, over all nodes.
     pub(super) counters: BTreeMap<String, u64>,
-    /// How many nodes hold one in their tables who has left.
+    /// The number of nodes whose tables still list the node that left during the attack.
     pub(super) ghosts: usize,
     pub(super) crawl: Option<(Crawl, String, Named)>,
-    /// What shouldn't have happened at all.
+    /// Unexpected failures, such as a node that died.
     pub(super) troubles: Vec<String>,
 }
 
 impl Network {
-    /// Takes the programs from `tested`, and the adversary and the prober from `build` if it lacks
-    /// them. Unoptimised, these two take most of a core from the nodes.
+    /// Takes the programs from `tested`. The adversary and the prober come from `build` only if
+    /// `tested` lacks them, because unoptimised builds of these two take most of a core from the
+    /// nodes.
     pub(super) fn of(build: &Binaries, tested: &Binaries, terms: Terms) -> Result<Self> {
         let beside = |name| {
             let path = tested.node.with_file_name(name);
@@ -106,7 +112,7 @@ impl Network {
         Ok(Self { node, cli, adversary, prober, terms })
     }
 
-    /// Plays one role against nodes of its own.
+    /// Runs one role against newly started nodes.
     pub(super) fn play(&self, scenario: &Scenario) -> Result<Findings> {
         let interval = self.terms.interval_secs.to_string();
         let mut flags = vec!["--announce-interval", &interval];
@@ -129,12 +135,13 @@ impl Network {
         let counters_before = self.counters(swarm, scenario, &mut findings.troubles);
         let mut memory = Memory::of(swarm);
         let began = SystemTime::now();
-        let mut cast = self.start_cast(swarm, scenario)?;
-        let leaver = self.act(swarm, scenario, &mut cast, &mut memory, &mut findings)?;
+        let mut participants = self.start_participants(swarm, scenario)?;
+        let leaver =
+            self.observe_attack(swarm, scenario, &mut participants, &mut memory, &mut findings)?;
         findings.rest = rest(swarm, &mut memory)?;
         (findings.peak_growth_mib, findings.rest_growth_mib) = memory.growth();
         let counters_after = self.counters(swarm, scenario, &mut findings.troubles);
-        findings.counters = grown(&counters_before, &counters_after);
+        findings.counters = counter_increases(&counters_before, &counters_after);
         findings.troubles.extend(swarm.dead()?.into_iter().map(|name| format!("{name} died")));
         swarm.follow_logs()?;
         findings.lost = lost(swarm, began);
@@ -142,72 +149,76 @@ impl Network {
         Ok(findings)
     }
 
-    /// The time of the role from its start to its end. Returns who left meanwhile.
-    fn act(
+    /// Samples memory until the prober and the adversary have exited, and collects their summaries.
+    /// Returns the id of the node that was stopped meanwhile, if the scenario requires one to
+    /// leave.
+    fn observe_attack(
         &self,
         swarm: &mut Swarm,
         scenario: &Scenario,
-        cast: &mut Cast,
+        participants: &mut Participants,
         memory: &mut Memory,
         findings: &mut Findings,
     ) -> Result<Option<String>> {
         let started = Instant::now();
         let mut leaver = None;
-        let asked = poll(started + cast.asked + END_GRACE, LOOK, || {
-            memory.look(swarm);
+        let asked = poll(started + participants.probe_time + END_GRACE, SAMPLE_INTERVAL, || {
+            memory.sample(swarm);
             let leaves_now = scenario.demands == Demands::NoGhost
                 && leaver.is_none()
                 && started.elapsed() > self.terms.time / 3;
             if leaves_now {
                 leaver = Some(swarm.stop_one(swarm.nodes().len() - 1)?.id);
             }
-            cast.prober.process.ended()
+            participants.prober.process.ended()
         })?;
         ensure!(asked.is_some(), "the honest caller didn't end");
-        // Not before: a crawl works hard, and would be in the honest caller's figures.
+        // Crawl only after the prober has finished, because the crawl's load would distort the
+        // prober's measurements.
         if let Some(named) = scenario.crawl {
-            let hostile = cast.await_serving()?;
+            let hostile = participants.await_serving()?;
             let id = hostile.split('@').next().unwrap_or_default().to_owned();
             findings.crawl = Some((crawl::crawl(swarm, &self.cli, &hostile)?, id, named));
         }
-        let ended = poll(started + cast.played + END_GRACE, LOOK, || {
-            memory.look(swarm);
-            cast.adversary.process.ended()
+        let ended = poll(started + participants.attack_time + END_GRACE, SAMPLE_INTERVAL, || {
+            memory.sample(swarm);
+            participants.adversary.process.ended()
         })?;
         ensure!(ended.is_some(), "{} didn't end", scenario.name);
-        findings.probe = cast.prober.summary()?;
-        findings.adversary = cast.adversary.summary()?;
+        findings.probe = participants.prober.summary()?;
+        findings.adversary = participants.adversary.summary()?;
         if let Some(error) = findings.adversary.get("error").and_then(Value::as_str) {
             findings.troubles.push(format!("the role couldn't be played: {error}"));
         }
         Ok(leaver)
     }
 
-    fn start_cast(&self, swarm: &Swarm, scenario: &Scenario) -> Result<Cast> {
+    fn start_participants(&self, swarm: &Swarm, scenario: &Scenario) -> Result<Participants> {
         let crawled = scenario.crawl.map(|_| crawl::TIMEOUT + CRAWL_MARGIN);
-        let (asked, played) = (self.terms.time, self.terms.time + crawled.unwrap_or_default());
+        let (probe_time, attack_time) =
+            (self.terms.time, self.terms.time + crawled.unwrap_or_default());
         let secs = |time: Duration| time.as_secs().to_string();
-        // Who is going to leave is no honest target any more.
+        // The node that will leave during the attack is not a target.
         let n_stay = swarm.nodes().len() - usize::from(scenario.demands == Demands::NoGhost);
         let nodes: Vec<String> = swarm.nodes()[..n_stay].iter().map(Node::reference).collect();
         let nodes = nodes.join(",");
 
         let mut adversary = Command::new(&self.adversary);
-        adversary.args(scenario.command).args(["--target", &nodes, "--secs", &secs(played)]);
+        adversary.args(scenario.command).args(["--target", &nodes, "--secs", &secs(attack_time)]);
         let mut prober = Command::new(&self.prober);
-        prober.args(["--target", &nodes, "--secs", &secs(asked)]).args(network(scenario));
+        prober.args(["--target", &nodes, "--secs", &secs(probe_time)]).args(network(scenario));
         if scenario.demands == Demands::Secrecy {
             adversary.args(OUTSIDER);
         }
-        Ok(Cast {
-            adversary: Player::start(swarm, "adversary", &mut adversary)?,
-            prober: Player::start(swarm, "prober", &mut prober)?,
-            asked,
-            played,
+        Ok(Participants {
+            adversary: Participant::start(swarm, "adversary", &mut adversary)?,
+            prober: Participant::start(swarm, "prober", &mut prober)?,
+            probe_time,
+            attack_time,
         })
     }
 
-    /// What each node has counted, as `id-cli` is told.
+    /// Returns the counters that `id-cli status` reports, keyed by node name and counter name.
     fn counters(
         &self,
         swarm: &Swarm,
@@ -244,7 +255,7 @@ impl Network {
     }
 }
 
-/// Flags that lead into the scenario's network.
+/// Returns the flags that select the scenario's network.
 fn network(scenario: &Scenario) -> &'static [&'static str] {
     if scenario.demands == Demands::Secrecy { &PRIVATE } else { &[] }
 }
@@ -259,18 +270,19 @@ fn settle(swarm: &mut Swarm, n_nodes: u8) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the nodes' memory has returned, as long as that may take.
+/// Waits until the nodes' memory is back within its bound, or the time limit has passed. Returns
+/// how long it waited.
 fn rest(swarm: &Swarm, memory: &mut Memory) -> Result<Duration> {
     let ended = Instant::now();
-    thread::sleep(REST_AFTER);
-    poll(ended + REST_LIMIT, LOOK, || {
-        memory.look(swarm);
+    thread::sleep(MIN_RECOVERY);
+    poll(ended + RECOVERY_LIMIT, SAMPLE_INTERVAL, || {
+        memory.sample(swarm);
         Ok((memory.growth().1 <= MAX_REST_MIB).then_some(()))
     })?;
     Ok(ended.elapsed())
 }
 
-fn grown(
+fn counter_increases(
     before: &BTreeMap<(String, String), u64>,
     after: &BTreeMap<(String, String), u64>,
 ) -> BTreeMap<String, u64> {
@@ -284,7 +296,8 @@ fn grown(
     grown
 }
 
-/// How often honest nodes lost honest peers, and how many tables lack one now.
+/// Counts the removals of honest peers after `since`. A node that lacks an honest peer now counts
+/// at least once.
 fn lost(swarm: &Swarm, since: SystemTime) -> usize {
     let of_node = |node: &Node| {
         let honest = swarm.others(node);
@@ -300,7 +313,7 @@ fn ghosts(swarm: &Swarm, gone: &str) -> usize {
     swarm.nodes().iter().filter(|node| node.log.holds_since(&gone).is_some()).count()
 }
 
-/// Every node's memory: before, at its most and now, in KiB.
+/// Each node's resident memory in KiB: before the attack, at its maximum, and now.
 #[derive(Debug, Default)]
 struct Memory {
     nodes: BTreeMap<String, NodeMemory>,
@@ -309,7 +322,7 @@ struct Memory {
 #[derive(Debug, Clone, Copy, Default)]
 struct NodeMemory {
     before: u64,
-    /// What the most was before.
+    /// The kernel's high-water mark before the attack.
     peak_before: u64,
     most: u64,
     now: u64,
@@ -328,15 +341,15 @@ impl Memory {
         memory
     }
 
-    fn look(&mut self, swarm: &Swarm) {
+    fn sample(&mut self, swarm: &Swarm) {
         for node in swarm.nodes() {
             if let (Some(memory), Some(usage)) = (self.nodes.get_mut(&node.name), node.usage()) {
-                memory.see(usage);
+                memory.record(usage);
             }
         }
     }
 
-    /// The greatest growth at any time and the greatest that is left, in MiB.
+    /// Returns the largest peak growth and the largest current growth of any node, in MiB.
     fn growth(&self) -> (f64, f64) {
         const KIB_PER_MIB: f64 = 1024.0;
         let most = |of: fn(&NodeMemory) -> u64| {
@@ -348,29 +361,31 @@ impl Memory {
 }
 
 impl NodeMemory {
-    fn see(&mut self, usage: Usage) {
+    fn record(&mut self, usage: Usage) {
         self.now = usage.rss_kib;
         self.most = self.most.max(usage.rss_kib);
-        // The kernel sees what happens between two looks.
+        // The kernel's high-water mark also captures peaks between two samples. It counts only if
+        // it has risen since the attack began.
         if usage.peak_kib > self.peak_before {
             self.most = self.most.max(usage.peak_kib);
         }
     }
 }
 
-/// The hostile program and the honest caller.
+/// The adversary, and the prober that acts as an honest client.
 #[derive(Debug)]
-struct Cast {
-    adversary: Player,
-    prober: Player,
-    /// How long the honest caller asks.
-    asked: Duration,
-    /// How long the role is played.
-    played: Duration,
+struct Participants {
+    adversary: Participant,
+    prober: Participant,
+    /// How long the prober sends requests.
+    probe_time: Duration,
+    /// How long the adversary runs.
+    attack_time: Duration,
 }
 
-impl Cast {
-    /// Where the role answers queries.
+impl Participants {
+    /// Waits until the adversary prints the id and address at which it serves requests, and returns
+    /// them.
     fn await_serving(&self) -> Result<String> {
         let serving = poll(Instant::now() + END_GRACE, REST, || {
             let text = fs::read_to_string(&self.adversary.output)?;
@@ -381,14 +396,14 @@ impl Cast {
     }
 }
 
-/// A program whose last line of output says how it went.
+/// A running program whose last line of output is a JSON summary.
 #[derive(Debug)]
-struct Player {
+struct Participant {
     process: Process,
     output: PathBuf,
 }
 
-impl Player {
+impl Participant {
     fn start(swarm: &Swarm, name: &str, command: &mut Command) -> Result<Self> {
         let path = |suffix| -> PathBuf { Path::join(swarm.dir(), format!("{name}.{suffix}")) };
         let output = path("out");
@@ -418,7 +433,7 @@ mod tests {
         let start = NodeMemory { before: 10_240, peak_before: 20_480, most: 10_240, now: 10_240 };
         let mut memory = Memory { nodes: BTreeMap::from([("n".to_owned(), start)]) };
         for look in looks {
-            memory.nodes.values_mut().for_each(|node| node.see(*look));
+            memory.nodes.values_mut().for_each(|node| node.record(*look));
         }
         memory.growth()
     }
@@ -439,6 +454,6 @@ mod tests {
         let key = |node: &str, name: &str| (node.to_owned(), name.to_owned());
         let before = BTreeMap::from([(key("a", "x"), 1), (key("b", "x"), 5), (key("a", "y"), 2)]);
         let after = BTreeMap::from([(key("a", "x"), 4), (key("b", "x"), 5), (key("a", "y"), 2)]);
-        assert_eq!(grown(&before, &after), BTreeMap::from([("x".to_owned(), 3)]));
+        assert_eq!(counter_increases(&before, &after), BTreeMap::from([("x".to_owned(), 3)]));
     }
 }

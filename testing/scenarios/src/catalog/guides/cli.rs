@@ -1,4 +1,5 @@
-//! The guides to listing peers, to scripts and to files, and the shell completions.
+//! Executes the guides to listing peers, to scripts and to files, and installs the shell
+//! completions.
 
 use anyhow::{Result, ensure};
 

@@ -10,7 +10,7 @@ use crate::{
     world::{CERTIFY, World},
 };
 
-/// Debian's program, with its directories in the home directory.
+/// A wrapper that runs Debian's `update-ca-certificates` on directories under the home directory.
 const UPDATE_CERTIFICATES: &str = r#"#!/bin/sh
 exec /usr/sbin/update-ca-certificates --certsconf /dev/null --hooksdir "$HOME/no-hooks" \
     --localcertsdir "$HOME/usr/local/share/ca-certificates" --etccertsdir "$HOME/certs"
@@ -31,7 +31,7 @@ pub(crate) fn hub(world: &mut World) -> Result<Finding> {
     laptop.await_peers(&nodes[0].value("node id")?)?;
     drop(nodes);
 
-    // The README's hub, behind the same router.
+    // Start the README's hub behind the same router.
     let [cellar, attic] = machines(world, ["cellar", "attic"]);
     let [init, ..] = readme::commands::<5>("Three machines in a private network")?;
     let outer = world.network().outer_addr(1).replace(&format!(":{NODE_PORT}"), "");

@@ -6,7 +6,8 @@ use id_harness::Signal;
 use super::{has_line, machines, relocate};
 use crate::{catalog::manual, network::addr, report::Finding, world::World};
 
-/// Replaces sudo, since the lab has only root: gives the command the machine's own /var/lib.
+/// A replacement for `sudo`, since the lab has only the root user. It runs the command with the
+/// machine's own /var/lib and a separate home directory.
 const SUDO: &str = "#!/bin/sh\nmount --bind ~/var/lib /var/lib && HOME=~/root exec env \"$@\"";
 /// Starts a node with the data directory that systemd gives it.
 const SERVICE: &str = "sudo STATE_DIRECTORY=/var/lib/id-node id-node";
@@ -17,7 +18,7 @@ pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
     let mut node = cellar.start_node("id-node init office --http 127.0.0.1:9479")?;
     let (mut victim, mut second) = (cellar.invite(garage)?, cellar.invite(attic)?);
 
-    // The job finds `id-cli` only where `cargo install` puts it.
+    // The crontab's `PATH` finds `id-cli` only in the directory where `cargo install` puts it.
     cellar.run("mkdir -p .cargo/bin && ln -s \"$(command -v id-cli)\" .cargo/bin")?;
     let job = entry.splitn(6, ' ').nth(5).context("the crontab entry has no command")?;
     let job = format!("{} {mail_to} {job}", path.replace("/home/ash", "\"$HOME\""));
@@ -35,7 +36,8 @@ pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
         cellar.expect(&check, 3, &["`garage` is missing"])?;
     }
 
-    // After a restart, the handler catches up. No peer is left that could confirm a crash.
+    // The handler must also report a crash that happens while the node is stopped, although no
+    // other peer is left to confirm it.
     node.stop(Signal::SIGTERM)?;
     cellar.eventually("cat syslog", &["node has stopped"])?;
     second.kill();
@@ -44,7 +46,8 @@ pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(0))
 }
 
-/// Opens a node's HTTP server to another machine: first as a service, then on all addresses.
+/// Makes a node's HTTP server reachable from another machine: first as a forwarded service, and
+/// then by listening on all addresses.
 pub(crate) fn http(world: &mut World) -> Result<Finding> {
     let [cellar, laptop] = machines(world, ["cellar", "laptop"]);
     let [.., offer, forward, _] = manual::MONITORING.commands()?;

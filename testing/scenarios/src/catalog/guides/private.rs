@@ -84,7 +84,8 @@ pub(crate) fn shared_secret(world: &mut World) -> Result<Finding> {
     garage.await_peers("cellar,attic")?;
     ["secret", "ticket", "crawler.key"].into_iter().try_for_each(|it| cellar.ensure_private(it))?;
 
-    // That node does not trust the first one, so it could not follow to a roster.
+    // garage does not trust cellar as an operator, and would not accept its roster. Stop garage
+    // before the roster is adopted.
     cellar.await_peers("garage")?;
     third.stop(Signal::SIGTERM)?;
     cellar.eventually(&peers, &["garage", " left "])?;

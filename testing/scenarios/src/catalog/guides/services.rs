@@ -26,7 +26,7 @@ pub(crate) fn services(world: &mut World) -> Result<Finding> {
                    echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start";
     capture(&mut world.shell(1, prepare))?;
     let _backends = (world.start_shell(1, &SSHD.replace("2222", "22"))?, Web::start(world, 1)?);
-    // ssh ignores HOME, so a wrapper names the files.
+    // ssh ignores `HOME`, so a wrapper script passes the paths of its key and configuration.
     laptop.write("bin/ssh", &format!("#!/bin/sh\nPATH=${{PATH#*:}}\nexec {SSH} \"$@\""))?;
     laptop.run("cp ../key . && touch ssh_config")?;
 

@@ -10,8 +10,8 @@ use crate::{
     world::World,
 };
 
-/// Prefixes of the commands that only read. They are repeated until the network has caught up, as
-/// it does while a person reads the page. Any other command runs once.
+/// Prefixes of the read-only commands. These are retried until their output matches, because a
+/// person who reads the page gives the network time to converge. Any other command runs once.
 const QUERIES: [&str; 4] = ["id-cli peers", "id-cli members", "id-cli services", "curl"];
 
 pub(crate) fn replay(world: &mut World) -> Result<Finding> {
@@ -28,7 +28,7 @@ pub(crate) fn replay(world: &mut World) -> Result<Finding> {
         };
         let mut last = check();
         if last.is_err() && QUERIES.iter().any(|it| command.starts_with(it)) {
-            // After a timeout, the last difference is the better error.
+            // Ignore a timeout: the last mismatch, in `last`, is the more useful error.
             let _ = until(command, || {
                 last = check();
                 Ok(last.is_ok())

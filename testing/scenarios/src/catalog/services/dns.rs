@@ -20,13 +20,14 @@ pub(super) const DNS: &str = "dns = '127.0.0.1:8600'";
 const DNSMASQ: &str =
     "exec dnsmasq --no-daemon --conf-file=dnsmasq.conf --no-resolv --port 5300 2>&1";
 
-/// Returns the sorted lines of a query to a port of host 1.
+/// Runs `dig` against a port of host 1, and returns the sorted lines of its output.
 fn dig(world: &World, port: u16, args: &str) -> Result<Vec<String>> {
     let script = format!("dig @127.0.0.1 -p {port} {args} | sort");
     Ok(capture(&mut world.shell(1, &script))?.lines().map(str::to_owned).collect())
 }
 
-/// The first query for a member whose handshake takes longer than the server's short wait.
+/// Checks that the first query for a member returns its address, even if the handshake that
+/// verifies the address takes longer than the DNS server's short wait.
 pub(crate) fn distant_member(world: &mut World) -> Result<Finding> {
     office(world, &[DNS, ""])?;
     until("the server is ready", || {

@@ -32,7 +32,8 @@ use crate::{
 const DELAY: Duration = Duration::from_millis(20);
 const ECHO: &str = "echo=7,check=none";
 
-/// Puts the last hosts behind these NATs. mDNS would not cross the internet.
+/// Puts each of the last hosts behind one of `nats`, and blocks mDNS, which would not cross the
+/// internet.
 fn homes(world: &mut World, nats: &[Nat]) -> Result<()> {
     let first = world.n_hosts() + 1 - nats.len();
     (first..).zip(nats).try_for_each(|(host, nat)| world.move_home(host, *nat))?;
@@ -50,7 +51,8 @@ fn join(world: &mut World, host: usize, flags: &[&str]) -> Result<()> {
     world.start(host, &[&["join", &invitation, "--service", ECHO], flags].concat())
 }
 
-/// Starts a hub on host 1, and a spoke behind each NAT. Each joins after the last is connected.
+/// Starts a hub on host 1, and a spoke on every other host, the last of them behind `nats`. Each
+/// spoke joins after the previous one has connected to the hub's relay. Returns the spokes.
 fn star(world: &mut World, nats: &[Nat], flags: &[&str]) -> Result<Vec<usize>> {
     world.impair(0, DELAY)?;
     homes(world, nats)?;
@@ -64,7 +66,7 @@ fn star(world: &mut World, nats: &[Nat], flags: &[&str]) -> Result<Vec<usize>> {
     Ok(spokes)
 }
 
-/// The caller's only path to the host leads through the hub.
+/// Runs the outage scenario with a caller that can reach the service's host only through the hub.
 pub(crate) fn outage(world: &mut World) -> Result<Finding> {
     star(world, &[Strict, Usual, Strict], &[])?;
     await_up(world, 4, 3)?;
@@ -120,8 +122,10 @@ fn first_byte(world: &World, from: usize, to: usize) -> Result<Duration> {
     Ok(start.elapsed())
 }
 
-/// Returns the time until a new connection works. Attempts overlap, as those of several users would.
-/// One that fails at once is followed by a pause, so that they do not starve the nodes.
+/// Returns the time from `start` until a new connection works. An attempt is abandoned after 2 s,
+/// and the next starts without waiting for the node's dial to fail, as with several users. An
+/// attempt that fails sooner is followed by a pause, so that the retries do not starve the nodes of
+/// CPU.
 fn reached_after(world: &World, start: Instant, from: usize, to: usize) -> Result<Duration> {
     let script = format!(
         "printf x | timeout 2 id-cli connect {} echo || {{ [ $? = 124 ] || sleep 0.5; false; }}",
@@ -133,7 +137,8 @@ fn reached_after(world: &World, start: Instant, from: usize, to: usize) -> Resul
     Ok(start.elapsed())
 }
 
-/// All pairs of two ordinary and two port-randomising NATs, and then without UDP at one of each.
+/// Connects all pairs of four spokes, two behind ordinary NATs and two behind port-randomising
+/// ones. Then repeats that with UDP blocked at one spoke of each kind.
 pub(crate) fn all_pairs(world: &mut World) -> Result<Finding> {
     let spokes =
         star(world, &[Usual, Usual, Strict, Strict], &["--service", "ssh=2222,check=none"])?;
@@ -193,7 +198,8 @@ pub(crate) fn all_pairs(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(times[times.len() - 1]).noting(note))
 }
 
-/// Returns the bytes that the hub has relayed while `len` bytes went there and back.
+/// Sends `len` bytes through an echo service, and returns the number of bytes that the hub has
+/// relayed meanwhile.
 fn relayed(world: &World, mut stream: &TcpStream, len: usize) -> Result<u64> {
     let before = counter(world, 1, "relay_bytes")?;
     std::thread::scope(|scope| {
@@ -203,7 +209,7 @@ fn relayed(world: &World, mut stream: &TcpStream, len: usize) -> Result<u64> {
     Ok(counter(world, 1, "relay_bytes")? - before)
 }
 
-/// Two ordinary NATs get a direct path, for a service and for `id-cli get`.
+/// Two spokes behind ordinary NATs get a direct path, for a service and for `id-cli get`.
 pub(crate) fn direct(world: &mut World, megabytes: usize) -> Result<Finding> {
     star(world, &[Usual, Usual], &[])?;
     await_up(world, 2, 2)?;
@@ -230,11 +236,12 @@ pub(crate) fn lan(world: &mut World) -> Result<Finding> {
     await_up(world, 2, 3)?;
     let (_forwarder, n_relayed) =
         (forward(world, 2, "7000 echo --on n03")?, counter(world, 1, "relay_bytes")?);
-    // Each of the six links would take 5 kB for its handshake and its second path.
+    // If the six gossip links used the hub, each would add 5 kB for its handshake and its relayed
+    // path.
     ensure!(n_relayed < 15_000, "the hub has relayed {n_relayed} bytes");
     let stream = connect(world, 2, 7000)?;
     ping(&stream)?;
-    // The second path opens after the handshake.
+    // Wait for the connection's second path, through the hub, which opens after the handshake.
     await_count(world, 1, "relay_bytes", n_relayed + 2400)?;
     world.network().block_udp(2)?;
     let start = Instant::now();
@@ -243,7 +250,7 @@ pub(crate) fn lan(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(start.elapsed()).noting(format!("the hub relayed {n_relayed} bytes before")))
 }
 
-/// Two hubs; the one that most spokes use loses power.
+/// Of two hubs, the one that carries a relayed connection loses power.
 pub(crate) fn hub_lost(world: &mut World) -> Result<Finding> {
     world.impair(0, DELAY)?;
     homes(world, &[Usual, Usual, Strict, Strict])?;
@@ -277,7 +284,8 @@ pub(crate) fn hub_lost(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(took).noting(format!("hub {lost} was lost")))
 }
 
-/// The line of a spoke fails for 30 s, during which the checks of both hubs fail one after the other.
+/// A spoke's uplink fails for 30 s, during which its health checks of the two hubs fail one after
+/// the other.
 pub(crate) fn outage_with_two_hubs(world: &mut World) -> Result<Finding> {
     world.impair(0, DELAY)?;
     homes(world, &[Strict, Strict])?;
@@ -297,8 +305,9 @@ pub(crate) fn outage_with_two_hubs(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(start.elapsed()))
 }
 
-/// The founder's office forwards only UDP, and host 3 is a public hub. A laptop on host 4 needs host 2,
-/// for which the office's hub is the nearer one.
+/// The founder's hub is in an office whose router forwards only UDP, and host 3 is a public hub. A
+/// laptop on host 4 must reach host 2 in the office, although the nearest hub of host 2 is the one
+/// that the laptop cannot use.
 pub(crate) fn office_hub(world: &mut World) -> Result<Finding> {
     world.impair(0, DELAY)?;
     let router = Router::Nat(Nat::Forwarding(4433));
@@ -330,7 +339,8 @@ pub(crate) fn both_ip_versions(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(reached_after(world, start, 3, 2)?))
 }
 
-/// An operator names the hub by `--relay`, as a release before 0.1.3 must, and invites host 3.
+/// An operator configures the hub as its `--relay`, as releases before 0.1.3 require, and invites
+/// host 3. The newcomer must use hubs instead of inheriting that setting.
 pub(crate) fn not_inherited(world: &mut World) -> Result<Finding> {
     homes(world, &[Strict, Strict])?;
     found(world, &[])?;
@@ -361,7 +371,8 @@ pub(crate) fn moved(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(reached_after(world, start, 3, 2)?))
 }
 
-/// The commands name a missing hub and then a closed port, and their advice works.
+/// Checks that `connect`, `ping` and `doctor` diagnose a missing hub and then a closed port, and
+/// that following their advice fixes each.
 pub(crate) fn advice(world: &mut World) -> Result<Finding> {
     homes(world, &[Strict, Strict])?;
     found(world, &["--serve-relay=false"])?;
@@ -394,7 +405,8 @@ pub(crate) fn advice(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(took))
 }
 
-/// A relayed download fills an uplink of 2 Mbit/s that queues for 500 ms. Returns the median echo.
+/// A relayed download saturates an uplink of 2 Mbit/s with a queue of 500 ms. Returns the median
+/// round-trip time of an echo on the same path.
 pub(crate) fn slow_line(world: &mut World) -> Result<Finding> {
     serve(listen(world, 3, 19)?, |mut stream| {
         loop {
@@ -409,7 +421,8 @@ pub(crate) fn slow_line(world: &mut World) -> Result<Finding> {
         [forward(world, 2, "7007 echo --on n03")?, forward(world, 2, "7019 data --on n03")?];
     let (keys, mut download) = (connect(world, 2, 7007)?, connect(world, 2, 7019)?);
     let mut echoes = Vec::new();
-    // A window holds 4 MiB, so the queue cannot drain while an echo is awaited.
+    // The download's flow-control window is 4 MiB, so the sender keeps the queue full while this
+    // thread waits for an echo.
     for _ in 0..15 {
         download.read_exact(&mut vec![0; 200_000])?;
         let start = Instant::now();
@@ -422,7 +435,7 @@ pub(crate) fn slow_line(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(echoes[echoes.len() / 2]))
 }
 
-/// A revoked member loses its relayed connection, and the relay itself.
+/// A revoked member loses its relayed connection, and its access to the hub's relay.
 pub(crate) fn revoked(world: &mut World) -> Result<Finding> {
     let backend = listen(world, 2, 9)?;
     star(world, &[Strict, Strict, Strict], &["--service", "raw=9,check=none"])?;
@@ -447,7 +460,7 @@ pub(crate) fn revoked(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(took))
 }
 
-/// An invitation passes on the founder's relay, which lasts over a restart.
+/// A newcomer inherits the founder's relay from the invitation, and keeps it after a restart.
 pub(crate) fn inherited(world: &mut World) -> Result<Finding> {
     homes(world, &[Strict, Strict])?;
     let (relay, start) = (world.start_relay()?, Instant::now());

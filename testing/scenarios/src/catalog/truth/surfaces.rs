@@ -1,4 +1,5 @@
-//! Reads each surface of the observer as its users do, and reduces it to what it says of `n03`.
+//! Reads each of the observer's surfaces (its commands, HTTP endpoints, DNS server and library) as
+//! a user would, and extracts what each reports about `n03`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +21,8 @@ use crate::{
 const RULES: &str = include_str!("../../../../../docs/alerts.yml");
 const HOSTS_SCRIPT: &str = include_str!("../../../../../examples/script/hosts.sh");
 
-/// What all scripts can use. `DOCUMENT` reduces a peers document.
+/// Shell definitions that precede every script. `DOCUMENT` is a jq filter that summarizes a JSON
+/// listing of peers.
 const PRELUDE: &str = r#"set +e; PATH=$PWD/bin:$PATH; export NO_COLOR=1
 peers() { id-cli peers --progress none "$@" 2>/dev/null; }
 web() { curl -s "127.0.0.1:9479$1"; }
@@ -31,10 +33,11 @@ DOCUMENT="[(.peers[] | $N03 | .ip + \" \" + .state), (.gone[]? | $N03 | .state),
   (.summary.selected // empty | \"\(.) selected\")] | join(\", \")"
 "#;
 
-/// Declares [`Readings`], so that no situation can omit a surface.
+/// Declares [`Readings`] with a field for each surface, so that every test case must state an
+/// expectation for all of them.
 macro_rules! surfaces {
     ($($name:ident: $reader:expr,)*) => {
-        /// What each surface says.
+        /// The expected output of each surface.
         #[derive(Debug)]
         pub(super) struct Readings { $(pub(super) $name: &'static str,)* }
 
@@ -114,7 +117,8 @@ impl Surfaces {
         until("the streams have started", || {
             Ok(script(world, "cat handler events | grep -cE '^ready|start'")? == "2")
         })?;
-        // A round of its own ends after the first round of the `watch` above.
+        // Wait for the first round of the background `watch`, by running a second `watch` that
+        // starts later and so finishes later.
         script(world, "id-cli watch --times 2 --every 2 >/dev/null")?;
         let n_library_events = world.member_events("library").map_or(0, |it| it.len());
         Ok(Self { metrics_before: metrics(world)?, n_library_events, _streams })
@@ -166,8 +170,8 @@ pub(super) fn metrics(world: &World) -> Result<String> {
     Ok(String::from_utf8(world.shell(OBSERVER, &format!("{PRELUDE}{scrape}")).output()?.stdout)?)
 }
 
-/// Returns the alerts that fire if the metrics were as `before` for an hour, and then as now for
-/// 20 minutes.
+/// Returns the alerts that fire if the metrics have the values in `before` for an hour, and then
+/// their current values for 20 minutes.
 pub(super) fn alerts(world: &World, before: &str) -> Result<String> {
     let before: BTreeMap<_, _> = before.lines().filter_map(|it| it.rsplit_once(' ')).collect();
     let now = metrics(world)?;

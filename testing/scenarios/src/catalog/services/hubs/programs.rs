@@ -1,4 +1,4 @@
-//! Programs on the libraries that keep running behind strict NATs.
+//! Long-running programs that use the libraries from behind strict NATs.
 
 use anyhow::{Result, ensure};
 use id_harness::Program;
@@ -45,7 +45,8 @@ fn ticket(world: &World, host: usize) -> Result<String> {
     Ok(world.expect(host, &["ticket", "--with-secret"], 0)?[0].clone())
 }
 
-/// A client on host 3 has its own endpoint, that host's node and a ticket of host 2.
+/// A client on host 3, with its own endpoint, lists peers through two targets: the local node, and
+/// a ticket of host 2.
 pub(crate) fn client(world: &mut World) -> Result<Finding> {
     star(world, &[Strict; 3], &[])?;
     let (old, local) = (ticket(world, 2)?, world.data_dir(3).display().to_string());
