@@ -88,7 +88,7 @@ impl LocalNode {
 
     /// Returns an error if the local node may be in a private network that we can't read. Commands
     /// must not fall back to the public network then.
-    pub(crate) fn hidden_network(&self) -> Option<CliError> {
+    pub(crate) fn unreadable_network_error(&self) -> Option<CliError> {
         let public = Network::public().tag().to_string();
         let stop = match &self.runtime {
             Some(runtime) if runtime.network_tag == public => return None,
@@ -272,14 +272,14 @@ pub(crate) mod tests {
         assert!(published().is_none());
         let public = running().unwrap().0.runtime.unwrap();
         public.publish(dir.path()).unwrap();
-        assert!(published().unwrap().hidden_network().is_none());
+        assert!(published().unwrap().unreadable_network_error().is_none());
         assert_eq!(
             published().unwrap().in_network(&Network::public()).unwrap().unwrap().id,
             addr(1).id
         );
         let office = Network::derive("office", "secret").unwrap().tag().to_string();
         RuntimeFile { network_tag: office, ..public }.publish(dir.path()).unwrap();
-        let error = published().unwrap().hidden_network().unwrap();
+        let error = published().unwrap().unreadable_network_error().unwrap();
         assert_eq!(error.exit, Exit::Usage);
         assert!(error.hint.unwrap().contains("--topic"));
     }

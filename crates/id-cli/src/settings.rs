@@ -466,7 +466,7 @@ fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Re
         local.unused_dir().filter(|_| is_named).map_or(Ok(()), Err)?;
         match local.network() {
             Some(network) if are_all_in_network(&local, &network, &peers) => return Ok(network),
-            None if peers.is_empty() => local.hidden_network().map_or(Ok(()), Err)?,
+            None if peers.is_empty() => local.unreadable_network_error().map_or(Ok(()), Err)?,
             _ => {}
         }
     }

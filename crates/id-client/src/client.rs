@@ -213,7 +213,7 @@ impl Client {
             let request = listing::request(&network, session.proof, max_entries);
             let first = session.request_pages(request, max_entries);
             let first = listing::with_fallback(first, &network, &session, max_entries);
-            let others = session.of_other_secrets(me, &network);
+            let others = session.for_accepted_secrets(me, &network);
             let pages = merged_tables::tables(first, others, max_entries);
             // `try_buffered` would yield an error before earlier pages that are still being
             // verified.
@@ -251,7 +251,7 @@ impl Transport for Client {
             let Sent { session, response } = sent.await?;
             let paths = crate::hubs::name_hubs(&endpoint, &session.remote_id(), session.paths());
             let reached = [Reply::Connected(session.route()), Reply::Paths(paths)];
-            let (others, reader) = (session.of_other_secrets(me, &network), session.clone());
+            let (others, reader) = (session.for_accepted_secrets(me, &network), session.clone());
             let pages = async move { Ok(reader.read_peer_pages(response?, max_entries)) };
             let first = pages.try_flatten_stream();
             let first = listing::with_fallback(first, &network, &session, max_entries);

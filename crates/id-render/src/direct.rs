@@ -26,7 +26,7 @@ impl Extras {
     /// Records the first of the addresses at which the peer has `proved` its key that needs no
     /// probe: one in the `subnets` of the start node that the peer announces first, or as the only
     /// one of its family. A router's address follows the inner one or a relay, and is never alone.
-    pub(crate) fn note_local_path(
+    pub(crate) fn record_direct_ip(
         &mut self,
         peer: &Peer,
         announced: &[IpAddr],

@@ -87,7 +87,7 @@ impl Extras {
             announced.sort_by_key(|addr| counts[addr]);
             let carried = peer.carried().filter_map(ip);
             let proved = carried.clone().chain(paths.get(&peer.node_id).copied());
-            self.note_local_path(peer, &announced, proved, &subnets);
+            self.record_direct_ip(peer, &announced, proved, &subnets);
             let has_ipv4 =
                 announced.iter().any(|ip| ip.is_ipv4() && !ip.is_loopback() && counts[ip] == 1);
             let all = carried.chain(paths.get(&peer.node_id).copied()).chain(announced.clone());

@@ -138,7 +138,7 @@ fn options(args: &DoctorArgs) -> Result<Options> {
         let named = local.data_dir().map(Path::to_owned);
         // Fail if the node may be in a private network whose secret this user cannot read.
         // Diagnosing the public network instead would be misleading.
-        return match local.hidden_network() {
+        return match local.unreadable_network_error() {
             Some(stop) => Err(stop.into()),
             None => Ok(Options { data_dir: named, ..args.node.clone() }),
         };

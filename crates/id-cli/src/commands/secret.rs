@@ -39,7 +39,7 @@ pub(crate) async fn run(args: SecretArgs, ctx: &CommandContext) -> Result<Exit> 
         }
         SecretStep::Add(args) => {
             operator.add(args.new_secret_file.as_deref()).await?;
-            let exit = operator.wait_for_all(None).await?;
+            let exit = operator.wait_for_new_secret(None).await?;
             if exit == Exit::Ok {
                 messages::note("next: `id-cli secret use` puts the new secret into tickets");
             }
@@ -202,7 +202,7 @@ impl Operator {
         self.change_secrets(SecretChange::Exclude(Exclusion::new(&keys, &members))).await?;
         // The old secret now serves only members, so local commands need the new one.
         self.change_secrets(SecretChange::Use).await?;
-        let exit = self.wait_for_all(None).await?;
+        let exit = self.wait_for_new_secret(None).await?;
         if exit != Exit::Ok {
             messages::warning(
                 "nodes that lack the new secret stay in the old network, with the revoked nodes",

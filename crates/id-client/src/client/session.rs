@@ -64,7 +64,7 @@ impl Session {
     }
 
     /// Returns a session on this connection for each other accepted secret of `network`.
-    pub(super) fn of_other_secrets(&self, me: PublicKey, network: &Network) -> Vec<Self> {
+    pub(super) fn for_accepted_secrets(&self, me: PublicKey, network: &Network) -> Vec<Self> {
         let peer = self.remote_id();
         let as_member = |it: &Network| Self { proof: it.prove(&me, &peer), ..self.clone() };
         network.accepted().iter().map(as_member).collect()

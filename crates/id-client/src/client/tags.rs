@@ -51,7 +51,7 @@ impl Client {
     ) -> Vec<SignedAnnouncement> {
         let completed = with_deadline(self.timeout, async {
             let session = self.clone().dial(peer).await?;
-            let others = session.of_other_secrets(self.endpoint.id(), &self.network);
+            let others = session.for_accepted_secrets(self.endpoint.id(), &self.network);
             for session in std::iter::once(session).chain(others) {
                 session.try_complete_tags(announcements.iter_mut().collect()).await;
             }

@@ -9,7 +9,7 @@ use crate::core::timings::RECONNECT;
 pub(crate) const QUICK_ATTEMPTS: u32 = 6;
 /// After the initial attempts, one in this many gets the full timeout. Origin: a guess; the full
 /// attempts add a quarter to the traffic of the brief ones.
-pub(crate) const FULL_EVERY: u32 = 8;
+pub(crate) const FULL_TIMEOUT_EVERY: u32 = 8;
 
 /// Returns whether attempt number `n` to dial an unresponsive peer may use a short timeout.
 ///
@@ -17,7 +17,7 @@ pub(crate) const FULL_EVERY: u32 = 8;
 /// them are unnecessary, because the next attempt also acts as a retransmission. An occasional full
 /// dial still finds a peer whose path or address lookup is slow.
 pub(crate) fn is_brief(n: u32) -> bool {
-    n > QUICK_ATTEMPTS && !n.is_multiple_of(FULL_EVERY)
+    n > QUICK_ATTEMPTS && !n.is_multiple_of(FULL_TIMEOUT_EVERY)
 }
 
 /// The retry schedule of an operation. Idle while no retry is needed.

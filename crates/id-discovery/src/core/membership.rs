@@ -204,16 +204,16 @@ impl Membership {
 
     /// Handles one event. The caller must perform the effects in order.
     pub fn handle(&mut self, event: Event<'_>, now: Now) -> Vec<Effect> {
-        self.take_in(event, now);
+        self.handle_buffered(event, now);
         self.take_effects()
     }
 
     /// Handles one event, and leaves its outputs for [`Self::take_outputs`].
-    pub(crate) fn take_in(&mut self, event: Event<'_>, now: Now) {
+    pub(crate) fn handle_buffered(&mut self, event: Event<'_>, now: Now) {
         self.take_in_topic(self.tag(), event, now);
     }
 
-    /// Like [`Self::take_in`], for an event in the topic or under the secret with this tag.
+    /// Like [`Self::handle_buffered`], for an event in the topic or under the secret with this tag.
     pub(crate) fn take_in_topic(&mut self, tag: NetworkTag, event: Event<'_>, now: Now) {
         self.last_event = now.mono;
         match event {

@@ -198,7 +198,7 @@ impl Core {
             Input::Event(event @ Event::Synced { .. }) => self.on_link_or_sync(tag, event, now),
             Input::Event(Event::AccessChanged(access)) => {
                 self.switch.configure(access, &mut self.membership, now);
-                self.membership.take_in(Event::Tick, now);
+                self.membership.handle_buffered(Event::Tick, now);
             }
             Input::Event(event) => self.membership.take_in_topic(tag, event, now),
             Input::Links(_, links) => self.on_links(&links, now),
@@ -210,7 +210,7 @@ impl Core {
             Input::Configured(peers) => {
                 self.candidates.set_configured(&peers, now.mono);
                 let peers = peers.into_keys().collect();
-                self.membership.take_in(Event::ConfiguredChanged(peers), now);
+                self.membership.handle_buffered(Event::ConfiguredChanged(peers), now);
             }
             Input::Matching { by, ranges } => self.membership.on_matching(tag, by, &ranges),
             Input::Tags(tags) => self.membership.set_tags(tags, now),
@@ -218,7 +218,7 @@ impl Core {
             Input::TagRequestEnded(id, end) => self.membership.on_tag_request_ended(id, end, now),
             Input::Restrict(restrictions) => {
                 self.switch.restrict(*restrictions, &mut self.membership, now);
-                self.membership.take_in(Event::Tick, now);
+                self.membership.handle_buffered(Event::Tick, now);
             }
             Input::Follow(follow) => self.follow(&follow, now),
             Input::Proof(peer, proof) => self.switch.on_proof(peer, &proof, &mut self.membership),
@@ -379,7 +379,7 @@ impl Core {
         }
         let priority = match error {
             None if members.was_answered(&peer, now.mono) => {
-                members.note_other_part(peer, now);
+                members.on_other_partition(peer, now);
                 Priority::High
             }
             // The peer speaks only gossip, so its partition is unknown.

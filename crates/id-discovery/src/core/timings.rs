@@ -72,7 +72,7 @@ pub(crate) struct ReconnectTimings {
     pub(crate) redial_interval: Duration,
     /// How long the partition healer postpones its redial of a lost peer after the overlay has
     /// dialled that peer. Origin: it exceeds the longest pause between the overlay's dials.
-    pub(crate) taken_over_for: Duration,
+    pub(crate) healer_postponement: Duration,
     /// How long after a loss dials are more frequent. Origin: most outages end by then.
     pub(crate) recent_loss: Duration,
 }
@@ -96,7 +96,7 @@ pub(crate) const RECONNECT: ReconnectTimings = ReconnectTimings {
     lost_for: Duration::from_secs(30 * 24 * 3600),
     redial_gap: Duration::from_secs(10),
     redial_interval: Duration::from_secs(25),
-    taken_over_for: Duration::from_secs(35),
+    healer_postponement: Duration::from_secs(35),
     recent_loss: Duration::from_secs(300),
 };
 

@@ -155,7 +155,7 @@ pub(crate) struct Mesh {
     /// its disconnection can make it lazy, so either removes it from this set.
     grafted: BTreeSet<PublicKey>,
     are_notices_scheduled: bool,
-    alert_until: Duration,
+    ban_guard_until: Duration,
     /// The time until which announcements of peers in the table are forwarded at once instead of
     /// being batched, because they may be refutations.
     urgent_until: Duration,
@@ -192,7 +192,7 @@ impl Mesh {
             grafts: GraftTimeouts::default(),
             grafted: BTreeSet::new(),
             are_notices_scheduled: false,
-            alert_until: Duration::ZERO,
+            ban_guard_until: Duration::ZERO,
             urgent_until: Duration::ZERO,
             epoch,
             now: Duration::ZERO,
@@ -258,7 +258,7 @@ impl Mesh {
                     self.schedule_notices();
                 }
             }
-            Input::PeerBanned => self.alert_until = now + BAN_ALERT,
+            Input::PeerBanned => self.ban_guard_until = now + BAN_ALERT,
             Input::Timer(Timer::Protocol(timer)) => {
                 self.step(InEvent::TimerExpired(timer));
                 // When a `Neighbor` request times out, the state machine sends another, which must
@@ -499,7 +499,7 @@ impl Mesh {
     /// trial starts shortly after a ban, or during the handover to a new secret, when it would
     /// delay a peer's only announcement.
     fn start_trial(&mut self, content: &[u8], from: Option<PublicKey>) {
-        let is_due = self.redundancy.is_due(self.now) && self.now >= self.alert_until;
+        let is_due = self.redundancy.is_due(self.now) && self.now >= self.ban_guard_until;
         let is_urgent = self.config.has_statements && !wire::is_announcement(content);
         if !is_due || is_urgent || self.policy.is_in_handover {
             return;

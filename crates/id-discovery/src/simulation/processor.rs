@@ -27,7 +27,7 @@ impl Network {
     /// Accounts for work by a node. It is free unless the node is starved.
     pub(super) fn charge(&mut self, id: Id, cost: Duration) {
         let faults = &mut self.faults[id];
-        faults.debt += cost * faults.n_sharing;
+        faults.debt += cost * faults.n_processes_per_cpu;
         if faults.debt >= PERIOD {
             faults.throttled_until =
                 faults.throttled_until.max(self.now) + std::mem::take(&mut faults.debt);

@@ -37,7 +37,7 @@ pub(super) struct Faults {
     pub(super) paused_until: Duration,
     /// The number of processes that share the node's processor, or zero if its processor time is
     /// unlimited.
-    pub(super) n_sharing: u32,
+    pub(super) n_processes_per_cpu: u32,
     /// The processor time that the node has used since it was last throttled.
     pub(super) debt: Duration,
     pub(super) throttled_until: Duration,

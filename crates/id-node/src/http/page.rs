@@ -71,7 +71,7 @@ struct Context<'a> {
     /// This node's standing.
     standing: &'a Standing,
     /// Advice on getting a working hub. Set if the network has hubs, but none relays for this node.
-    hub_fault: Option<&'a str>,
+    hub_advice: Option<&'a str>,
     /// The id of this node.
     own: &'a str,
     /// The view, search, sort order and page number.

@@ -20,7 +20,7 @@ impl Operator {
     /// Waits until all live nodes have the newest secret, and reports any node without it. If the
     /// old secret is already removed, `before` is the state before the change, which shows which
     /// nodes to wait for.
-    pub(crate) async fn wait_for_all(&self, before: Option<&Secrets>) -> Result<Exit> {
+    pub(crate) async fn wait_for_new_secret(&self, before: Option<&Secrets>) -> Result<Exit> {
         let Some(secrets) = self.follow(before).await else {
             messages::failure(
                 "the secret is changed, but this machine's node does not say in time which nodes have it",

@@ -194,7 +194,7 @@ async fn finish(operator: &Operator, before: &Secrets) -> Result<Exit> {
             "not on the roster, and left behind with the old secret: {names}"
         ));
     }
-    operator.wait_for_all(Some(before)).await
+    operator.wait_for_new_secret(Some(before)).await
 }
 
 /// Warns if a revoked machine still holds a key with which it can join under a new id.

@@ -529,7 +529,7 @@ impl Membership {
                 self.announcer.schedule.expedite(now);
             }
         }
-        self.take_in(Event::Tick, now);
+        self.handle_buffered(Event::Tick, now);
     }
 
     /// Sets the tags before the first broadcast, without scheduling another one.
@@ -571,7 +571,7 @@ impl Membership {
                 announcer.schedule.on_change(now);
             }
         }
-        self.take_in(Event::Tick, now);
+        self.handle_buffered(Event::Tick, now);
     }
 
     /// Sets and announces this node's failure timeout.

@@ -213,7 +213,7 @@ impl Membership {
 
     /// Records that the peer is in another partition that is about to merge with this one, so its
     /// table is rebroadcast here.
-    pub(crate) fn note_other_part(&mut self, peer: PublicKey, now: Now) {
+    pub(crate) fn on_other_partition(&mut self, peer: PublicKey, now: Now) {
         self.syncs.want_from(peer, now.mono);
         if let Some(entry) = self.table.get(&peer) {
             self.out.broadcast(entry.tag(), GossipMessage::announce(&entry.announcement), false);

@@ -38,7 +38,7 @@ use super::{Moment, Refusal};
 
 /// How many peers count toward the network's size without being verified. Origin: this many peers
 /// give an announcement interval of half an hour.
-pub(super) const TRUSTED_CLAIMS: usize = 128;
+pub(super) const UNVERIFIED_ALLOWANCE: usize = 128;
 
 /// A new peer's claim to a slot in a full table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,7 +110,7 @@ impl Table {
     /// Returns the largest network size that the results of dials support, including a fixed
     /// allowance for unverified peers.
     pub(super) fn n_credible(&self) -> usize {
-        TRUSTED_CLAIMS + self.n_estimated.max(self.len() - self.n_unverified)
+        UNVERIFIED_ALLOWANCE + self.n_estimated.max(self.len() - self.n_unverified)
     }
 
     pub(super) fn set_estimate(&mut self, n_answering: usize) {

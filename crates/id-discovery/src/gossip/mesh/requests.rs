@@ -59,7 +59,7 @@ impl Mesh {
         if n < ACTIVE_VIEW || self.neighbours.contains(&peer) {
             return self.receive(peer, request);
         }
-        if !is_private && self.now < self.alert_until {
+        if !is_private && self.now < self.ban_guard_until {
             // An offender that keeps returning under new keys evicts only itself.
             self.neighbours.newest().into_iter().for_each(|newest| self.dismiss(newest));
         } else if max_retained > 0 && n >= ACTIVE_VIEW + max_retained {

@@ -159,7 +159,7 @@ impl Checker<'_> {
         let is_up = |id: Id| {
             self.cluster.is_awake(id)
                 && !self.is_revoked(id, OPERATOR)
-                && (self.bounds.is_strict || network.faults[id].n_sharing == 0)
+                && (self.bounds.is_strict || network.faults[id].n_processes_per_cpu == 0)
         };
         let is_up: Vec<_> = (0..self.pairs.len()).map(is_up).collect();
         let passes = |from: Id, to: Id| {
@@ -169,7 +169,7 @@ impl Checker<'_> {
             let is_dead = self.cluster.hosts[id].process.is_none();
             self.died_at[id] = since(self.died_at[id], is_dead);
             self.awake_since[id] = since(self.awake_since[id], self.cluster.is_awake(id));
-            let is_fit = self.cluster.is_awake(id) && network.faults[id].n_sharing == 0;
+            let is_fit = self.cluster.is_awake(id) && network.faults[id].n_processes_per_cpu == 0;
             self.fit_since[id] = since(self.fit_since[id], is_fit);
             if is_dead {
                 row.fill(Pair::default());

@@ -148,7 +148,7 @@ impl<'a> Cluster<'a> {
                         faults.is_deaf |= step.end() - step.at >= IDLE_TIMEOUT;
                         is_graceful = false;
                     }
-                    Fault::Starve(n) => faults.n_sharing = n,
+                    Fault::Starve(n) => faults.n_processes_per_cpu = n,
                     Fault::Cut => group |= 1 << index,
                     Fault::Block(_) => faults.blocked_from |= 1 << index,
                     Fault::Loss(percent) => faults.loss = f64::from(percent) / 100.0,

@@ -101,14 +101,14 @@ async fn render_page(
             members.add_absent(&view, &document, &mut extras);
         }
         let own = &responder.me.to_string();
-        let hub_fault = responder.hub_fault();
+        let hub_advice = responder.hub_fault();
         let cx = Context {
             document: &document,
             extras: &extras,
             services: &Services::of(&document, &extras).with_errors(own, node.check_errors()),
             members: members.as_ref(),
             standing: &responder.standing(),
-            hub_fault: hub_fault.as_deref(),
+            hub_advice: hub_advice.as_deref(),
             own,
             query: &query,
             version: &version,

@@ -25,7 +25,7 @@ pub(super) struct Trouble<'a> {
     /// Whether this node cannot tell if its peers are up.
     is_cut_off: bool,
     /// How to get a working hub. A node that is cut off reaches none, and says that instead.
-    hub_fault: Option<&'a str>,
+    hub_advice: Option<&'a str>,
     /// The machines that are missing or don't respond.
     machines: Vec<Machine<'a>>,
     /// The services with an instance that is not up, the worst first.
@@ -50,7 +50,7 @@ impl<'a> Trouble<'a> {
         Self {
             standing: (!is_well).then_some(cx.standing),
             is_cut_off,
-            hub_fault: cx.hub_fault.filter(|_| !is_cut_off),
+            hub_advice: cx.hub_advice.filter(|_| !is_cut_off),
             machines,
             services: cx.services.all().iter().filter(|it| it.worst() != Health::Up).collect(),
         }
@@ -59,20 +59,22 @@ impl<'a> Trouble<'a> {
     /// Returns whether something needs attention. Joining and draining are intended.
     pub(super) fn is_fault(&self) -> bool {
         self.standing.is_some_and(|it| it.state.is_fault())
-            || self.hub_fault.is_some()
+            || self.hub_advice.is_some()
             || !self.machines.is_empty()
             || self.services.iter().any(|it| it.worst() != Health::Draining)
     }
 
     pub(super) fn render(&self, cx: &Context<'_>) -> Markup {
-        let Self { standing, is_cut_off, hub_fault, machines, services } = self;
+        let Self { standing, is_cut_off, hub_advice, machines, services } = self;
         let verdict = |service: &Service<'_>| match service.is_down() {
             _ if *is_cut_off && service.has_unreachable() => OUT_OF_REACH,
             true => "down",
             false => "degraded",
         };
-        let is_well =
-            standing.is_none() && hub_fault.is_none() && machines.is_empty() && services.is_empty();
+        let is_well = standing.is_none()
+            && hub_advice.is_none()
+            && machines.is_empty()
+            && services.is_empty();
         html! {
             div #health .fault[self.is_fault()] .well[is_well] .cut-off[*is_cut_off] {
                 @if is_well {
@@ -100,7 +102,7 @@ impl<'a> Trouble<'a> {
                         (rest(machines.len())) ". "
                     }
                 }
-                @if let Some(advice) = hub_fault {
+                @if let Some(advice) = hub_advice {
                     p #hubs { strong { "No hub relays for this node:" } " " (with_code(advice)) ". " }
                 }
                 @for word in ["down", "degraded", OUT_OF_REACH] {

@@ -13,7 +13,7 @@ fn context(document: &Document) -> Context<'_> {
         services: Box::leak(Box::default()),
         members: None,
         standing: standing("member"),
-        hub_fault: None,
+        hub_advice: None,
         own: OWN_ID,
         query: parse(""),
         version: "1",
@@ -160,7 +160,7 @@ fn first_line_names_a_standing_that_is_not_well() {
 #[test]
 fn all_is_not_well_without_a_working_hub() {
     let document = crowd(2);
-    let cx = Context { hub_fault: Some("open the port of <hub>"), ..context(&document) };
+    let cx = Context { hub_advice: Some("open the port of <hub>"), ..context(&document) };
     let html = part(&cx).into_string();
     assert_eq!(health(&html), "No hub relays for this node: open the port of &lt;hub&gt;. ");
     assert!(html.contains("<title>✕"));

@@ -191,7 +191,7 @@ impl Membership {
         now: Duration,
     ) -> Option<EndpointAddr> {
         let lost = self.healer.0.get_mut(&peer)?;
-        lost.dial_at = lost.dial_at.max(now + RECONNECT.taken_over_for);
+        lost.dial_at = lost.dial_at.max(now + RECONNECT.healer_postponement);
         self.dials.queue_redial(peer, lost.priority, lost.dial_at);
         let entry = lost.entry.clone();
         Some(self.search_addr(self.dialable(&entry.announcement)))
@@ -237,7 +237,7 @@ impl Membership {
             return Some(Redial { gap: RECONNECT.redial_gap / 4, is_brief: true });
         }
         lost.n_dials = lost.n_dials.wrapping_add(1);
-        let is_brief = !lost.n_dials.is_multiple_of(backoff::FULL_EVERY);
+        let is_brief = !lost.n_dials.is_multiple_of(backoff::FULL_TIMEOUT_EVERY);
         let n_gaps = match self.is_presumed_gone(&peer, now) {
             true => {
                 let gone = self.healer.0.keys().filter(|it| self.is_presumed_gone(it, now));

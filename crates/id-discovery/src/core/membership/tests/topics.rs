@@ -61,7 +61,7 @@ impl Office {
         let World { node, now, .. } = &mut self.world;
         node.take_in_topic(tag(secret), event, *now);
         self.switch.poll(node, &mut StdRng::seed_from_u64(0), *now);
-        node.take_in(Event::Tick, *now);
+        node.handle_buffered(Event::Tick, *now);
         node.check_invariants(*now);
         for output in node.take_outputs() {
             match output {
@@ -71,7 +71,7 @@ impl Office {
                 }
                 Output::Effect(Effect::Probe(addr)) => {
                     let answer = Err(id_client::FailKind::Timeout);
-                    node.take_in(Event::Probed { peer: addr.id, answer }, *now);
+                    node.handle_buffered(Event::Probed { peer: addr.id, answer }, *now);
                 }
                 _ => {}
             }

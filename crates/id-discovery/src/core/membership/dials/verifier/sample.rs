@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use id_proto::iroh_base::PublicKey;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use crate::core::membership::{Entry, Table, table::TRUSTED_CLAIMS};
+use crate::core::membership::{Entry, Table, table::UNVERIFIED_ALLOWANCE};
 
 /// The size of a sample. Origin: the estimate sets the announcement interval, where a factor of two
 /// is harmless; one introducer's budget pays for as many failed dials.
@@ -45,7 +45,7 @@ impl Sample {
     }
 
     fn is_outgrown(&self, n_entries: usize) -> bool {
-        n_entries > 2 * self.began.0.max(TRUSTED_CLAIMS)
+        n_entries > 2 * self.began.0.max(UNVERIFIED_ALLOWANCE)
     }
 
     /// Returns a random entry if the sample needs one. It counts as invented unless it is verified
@@ -56,7 +56,7 @@ impl Sample {
         if self.is_outgrown(n_entries) || has_expired {
             (self.began, self.n_missing) = ((n_entries, now), SIZE);
         }
-        if n_entries <= TRUSTED_CLAIMS {
+        if n_entries <= UNVERIFIED_ALLOWANCE {
             (self.began.0, self.n_missing) = (0, 0);
             self.draws.clear();
         }
