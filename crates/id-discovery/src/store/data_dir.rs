@@ -192,8 +192,9 @@ impl DataDir {
         if seq <= *reserved {
             return Ok(());
         }
+        self.write("seq", format!("{seq}\n").as_bytes())?;
         *reserved = seq;
-        self.write("seq", format!("{seq}\n").as_bytes())
+        Ok(())
     }
 
     /// Returns the UDP port of the last run, or `None` if the file is missing or invalid.

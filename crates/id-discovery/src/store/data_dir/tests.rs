@@ -251,3 +251,15 @@ fn fs_group_access_is_revoked_and_other_loose_modes_are_refused() {
         assert_eq!((loaded, mode), expected, "{dir_mode:o} {key_mode:o}");
     }
 }
+
+#[test]
+fn failed_reservation_can_be_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = DataDir::open(dir.path()).unwrap();
+    let obstacle = data.path().join("seq");
+    fs::create_dir(&obstacle).unwrap();
+    data.reserve_seq(42).unwrap_err();
+    fs::remove_dir(&obstacle).unwrap();
+    data.reserve_seq(42).unwrap();
+    assert_eq!(data.seq_floor(), 42);
+}
