@@ -183,7 +183,9 @@ const SITUATIONS: &[Situation] = &[
             let rule = |ip| format!("{ip} udp sport != {NODE_PORT} drop\n");
             let ips = [format!("ip daddr {}", addr(3)), format!("ip6 daddr {}", addr6(3))];
             world.network().filter(&ips.map(rule).concat())?;
-            world.expect(OBSERVER, &["ping", "n03", "--count", "1", "--timeout", "5"], 5).map(drop)
+            // With `--no-relay`, the command dials by itself instead of through its node.
+            let ping = ["ping", "n03", "--no-relay", "--count", "1", "--timeout", "5"];
+            world.expect(OBSERVER, &ping, 5).map(drop)
         },
         // DNS clients would connect directly, which the node cannot do either.
         expected: Readings { dns: "NOERROR aa 0", ..HEALTHY },
