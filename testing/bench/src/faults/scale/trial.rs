@@ -73,8 +73,8 @@ impl Figure {
             Self::Bytes => ("traffic to form, MB", 1),
             Self::CpuPerMember => ("processor time per member, s", 3),
             Self::BytesPerMember => ("traffic per member to form, MB", 2),
-            Self::Busy => ("machine busy while forming, %", 0),
-            Self::RevocationBusy => ("machine busy until it is done, %", 0),
+            Self::Busy => ("their share of the machine, %", 0),
+            Self::RevocationBusy => ("its share of the machine, %", 0),
             Self::Rest => ("at rest after, s", 0),
             Self::IdleCpu => ("processor per member, % of a core", 2),
             Self::IdleTraffic => ("traffic per member, kB/s", 2),
@@ -108,7 +108,7 @@ impl Trial {
     pub(super) fn run(&self) -> Result<Outcome> {
         slow_clock::enter(self.case.slowdown(), &self.scratch)?;
         let fleet = Fleet::found(self.kind, &self.programs, &self.scratch)?;
-        let mut run = Run { fleet, outcome: Outcome::new() };
+        let mut run = Run { fleet, slowdown: self.case.slowdown(), outcome: Outcome::new() };
         run.play(self.case, self.kind)?;
         let has_restarted = run.outcome.contains_key(&Figure::Restart);
         let figure = if has_restarted { Figure::RestartEvents } else { Figure::FalseEvents };
@@ -119,13 +119,14 @@ impl Trial {
 
 struct Run<'a> {
     fleet: Fleet<'a>,
+    slowdown: u8,
     outcome: Outcome,
 }
 
 impl<'a> Run<'a> {
     fn play(&mut self, case: Case, kind: Kind) -> Result<()> {
-        let ticks = Ticks::now()?;
-        let mut since = Instant::now() + Duration::from_secs(1);
+        let start = Instant::now();
+        let mut since = start + Duration::from_secs(1);
         for _ in 1..case.n_members() {
             since += if case == Case::Burst { Duration::ZERO } else { START_GAP };
             sleep(since.saturating_duration_since(Instant::now()));
@@ -137,7 +138,7 @@ impl<'a> Run<'a> {
         self.record(Figure::Bytes, sent);
         self.record(Figure::CpuPerMember, cpu / n_members);
         self.record(Figure::BytesPerMember, sent / n_members);
-        self.record(Figure::Busy, ticks.percent_busy_since()?);
+        self.record(Figure::Busy, self.percent_busy(cpu, start)?);
         if !is_complete || case == Case::Form150 || !self.await_rest(since)? {
             return Ok(());
         }
@@ -223,10 +224,9 @@ impl<'a> Run<'a> {
     /// Records the time until the command has succeeded and the lists are correct, and the costs.
     fn revoke(&mut self) -> Result<()> {
         let (since, cpu, sent) = (Instant::now(), self.cpu(), megabytes()?);
-        let ticks = Ticks::now()?;
         let result = self.fleet.revoke();
         self.await_lists(Figure::Revocation, since)?;
-        self.record(Figure::RevocationBusy, ticks.percent_busy_since()?);
+        self.record(Figure::RevocationBusy, self.percent_busy(self.cpu() - cpu, since)?);
         if let Err(error) = result {
             eprintln!("after {:.1?}: {error:#}", since.elapsed());
             self.outcome.insert(Figure::Revocation, None);
@@ -255,26 +255,11 @@ impl<'a> Run<'a> {
     fn cpu(&self) -> f64 {
         self.fleet.total(|usage| usage.cpu.as_secs_f64())
     }
-}
 
-/// The processor time of the whole machine so far, in clock ticks.
-struct Ticks {
-    total: f64,
-    idle: f64,
-}
-
-impl Ticks {
-    fn now() -> Result<Self> {
-        let stat = fs::read_to_string("/proc/stat")?;
-        // The fields are user, nice, system, idle, iowait, irq, softirq and steal.
-        let fields = stat.split_whitespace().skip(1).take(8).map(str::parse);
-        let fields: Vec<f64> = fields.collect::<Result<_, _>>()?;
-        Ok(Self { total: fields.iter().sum(), idle: fields.iter().skip(3).take(2).sum() })
-    }
-
-    fn percent_busy_since(&self) -> Result<f64> {
-        let now = Self::now()?;
-        Ok(100.0 * (1.0 - (now.idle - self.idle) / (now.total - self.total).max(1.0)))
+    /// Returns the share of the machine that `cpu` seconds of processor time since `since` are.
+    fn percent_busy(&self, cpu: f64, since: Instant) -> Result<f64> {
+        let real_time = since.elapsed().as_secs_f64() * f64::from(self.slowdown);
+        Ok(100.0 * cpu / real_time / thread::available_parallelism()?.get() as f64)
     }
 }
 
