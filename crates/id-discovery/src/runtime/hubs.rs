@@ -69,8 +69,12 @@ impl HubTask {
     /// done at startup, because a dial that begins before any hub is known cannot reach a peer
     /// behind NAT.
     pub(super) fn restore(&self, given: impl Iterator<Item = Hub>) {
-        self.hubs.set(&self.context().network, self.load().into_iter().chain(given));
         let view = self.secrets.view.clone();
+        let own = view.borrow().own.clone();
+        // This node may have been a hub in its last run only, and its first ticket lists these hubs.
+        let is_current = |it: &Hub| it.id != own.node_id || own.tag(id_proto::hub::TAG).is_some();
+        self.hubs
+            .set(&self.context().network, self.load().into_iter().filter(is_current).chain(given));
         self.hubs.set_members(move |peer| {
             let view = view.borrow();
             view.entry(peer).is_some() || view.absent(peer).is_some()

@@ -27,7 +27,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::lab::{IdNode, PATIENCE, Running, id_node};
+use crate::lab::{IdNode, PATIENCE, Running, eventually, id_node};
 
 fn node(dir: &Path) -> IdNode {
     id_node().args(["--data-dir", dir.to_str().unwrap()])
@@ -201,6 +201,17 @@ async fn taken_port_is_a_warning() {
     let node = node(home.path()).start().await;
     node.logged("relay_not_served").await;
     assert_eq!(Hub::all_in(&node.addr()).count(), 0);
+}
+
+#[tokio::test]
+async fn ticket_after_a_restart_names_the_node_only_if_it_is_still_a_hub() {
+    for (flag, n_hubs) in [("--serve-relay=true", 1), ("--serve-relay=false", 0)] {
+        let Founder { home, node: first, .. } = Founder::start().await;
+        eventually("the hub is saved", async || home.path().join("hubs").exists()).await;
+        first.terminate().await.assert_code(0);
+        let node = node(home.path()).arg(flag).start().await;
+        assert_eq!(Hub::all_in(&node.addr()).count(), n_hubs, "{flag}");
+    }
 }
 
 #[tokio::test]
