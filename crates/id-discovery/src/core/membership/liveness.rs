@@ -228,8 +228,12 @@ impl Membership {
             self.budgets.give_back(&payer, Budget::Return);
         }
         self.take_leave(&peer);
-        self.challenges.on_response(&peer, now.mono);
-        if let Some(delay) = self.suspicions.refute(&peer, at)
+        let delay = self.suspicions.refute(&peer, at);
+        // Evidence from before the suspicion does not refute it, so the challenge must continue.
+        if !self.suspicions.is_suspect(&peer) {
+            self.challenges.on_response(&peer, now.mono);
+        }
+        if let Some(delay) = delay
             && self.detector.health().is_healthy(now.mono)
         {
             // Add a step: the delay is measured from the suspicion, and a neighbour with a faster

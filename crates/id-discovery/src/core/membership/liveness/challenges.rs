@@ -1,8 +1,9 @@
 //! Challenges: a peer in doubt must prove that it is alive.
 //!
 //! A peer is in doubt if it is suspected, if it has no [live watcher](super::watch_graph), or if a
-//! neighbour's table disagrees about it. A newer announcement ends a challenge at any stage. A peer
-//! that answers only the dial is alive outside the overlay, and becomes a neighbour.
+//! neighbour's table disagrees about it. A newer announcement ends a challenge at any stage, unless
+//! it may have been sent before the peer was suspected. A peer that answers only the dial is alive
+//! outside the overlay, and becomes a neighbour.
 //!
 //! | stage | action | next | after |
 //! |---|---|---|---|
