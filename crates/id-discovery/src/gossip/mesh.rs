@@ -156,8 +156,8 @@ pub(crate) struct Mesh {
     grafted: BTreeSet<PublicKey>,
     are_notices_scheduled: bool,
     ban_guard_until: Duration,
-    /// The time until which announcements of peers in the table are forwarded at once instead of
-    /// being batched, because they may be refutations.
+    /// The time until which announcements of peers in the table may be refutations. They are not
+    /// batched during that time, and are requested sooner.
     urgent_until: Duration,
     epoch: Instant,
     /// The time of the current input, since `epoch`.
@@ -447,8 +447,13 @@ impl Mesh {
             OutEvent::EmitEvent(_, proto::Event::NeighborDown(peer)) => self.on_down(peer),
             OutEvent::EmitEvent(_, event) => self.outputs.push(Output::Event(event.into())),
             OutEvent::ScheduleTimer(delay, timer) => {
-                self.outputs
-                    .push(Output::Schedule(self.grafts.scale(delay), Timer::Protocol(timer)));
+                // A refutation may have only a quarter of a second to reach all nodes. A large
+                // network is exempt, because its leaves would make all broadcasts urgent.
+                let is_urgent = self.config.has_statements
+                    && !self.policy.is_large
+                    && self.now < self.urgent_until;
+                let delay = self.grafts.scale(delay, is_urgent);
+                self.outputs.push(Output::Schedule(delay, Timer::Protocol(timer)));
             }
             OutEvent::DisconnectPeer(peer) if self.neighbours.is_retained(&peer) => {}
             OutEvent::DisconnectPeer(peer) => self.outputs.push(Output::Close(peer)),

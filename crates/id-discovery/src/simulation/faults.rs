@@ -168,7 +168,9 @@ fn heavy_loss(mut network: Network) {
 
 #[test]
 fn pauses_of_4s_lose_no_peer() {
-    for_seeds(1..2, short_pauses);
+    // In seed 2, a node must request a refutation. In seed 47, a node misses one, and then fetches
+    // it from a neighbour that has dated it to the start of its own pause.
+    [1..3, 47..48].into_iter().for_each(|seeds| for_seeds(seeds, short_pauses));
 }
 
 fn short_pauses(mut network: Network) {

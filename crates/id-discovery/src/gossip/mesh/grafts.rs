@@ -35,9 +35,11 @@ impl GraftTimeouts {
         self.round_trip = median.copied().unwrap_or_default().min(MAX);
     }
 
-    /// Returns the delay to use for a timer of the state machine.
-    pub(super) fn scale(&self, delay: Duration) -> Duration {
+    /// Returns the delay to use for a timer of the state machine. An urgent broadcast is requested
+    /// after the shortest wait, even if that causes a duplicate.
+    pub(super) fn scale(&self, delay: Duration, is_urgent: bool) -> Duration {
         match delay {
+            FIRST if is_urgent => FIRST,
             // The path along the tree may be eight hops longer than that of the advertisement.
             FIRST => (self.round_trip * 4).clamp(FIRST, MAX),
             RETRY => (self.round_trip * 2).clamp(RETRY, MAX),
@@ -57,7 +59,7 @@ mod tests {
         let scaled = |millis: &[u64]| {
             let mut timeouts = GraftTimeouts::default();
             timeouts.set_round_trips(millis.iter().copied().map(Duration::from_millis).collect());
-            [FIRST, RETRY].map(|delay| timeouts.scale(delay).as_millis())
+            [FIRST, RETRY].map(|delay| timeouts.scale(delay, false).as_millis())
         };
         assert_eq!(scaled(&[]), [80, 40]);
         assert_eq!(scaled(&[1, 9000]), [80, 40]);

@@ -94,6 +94,21 @@ fn suspicions_are_never_withheld() {
 }
 
 #[test]
+fn small_network_requests_a_possible_refutation_sooner() {
+    let graft_timeout = |mut mesh: Mesh, content: &[u8]| {
+        mesh.input(Input::RoundTrips(vec![Duration::from_millis(100)]));
+        mesh.input(Input::Broadcast(content.into()));
+        mesh.offer(peer(1)).into_iter().find_map(|output| match output {
+            Output::Schedule(delay, Timer::Protocol(_)) => Some(delay.as_millis()),
+            _ => None,
+        })
+    };
+    assert_eq!(graft_timeout(hub(3), b"\x02a suspicion"), Some(80));
+    assert_eq!(graft_timeout(hub(3), b"\0another announcement"), Some(400));
+    assert_eq!(graft_timeout(large(3, false, Vec::new()), b"\x02a suspicion"), Some(400));
+}
+
+#[test]
 fn request_past_the_limit_is_refused_until_a_neighbour_leaves() {
     let (mut hub, late) = (hub(133), peer(200));
     let outputs = hub.frame(late, JOIN);
