@@ -18,6 +18,10 @@ use crate::{
 const DEAD_WHEN_HEALTHY: Duration = Duration::from_secs(30);
 const DEAD_DURING_FAULTS: Duration = Duration::from_secs(120);
 
+/// The shortest isolation after which a node may list dead peers as long as during other faults.
+/// Origin: the manual's limit of about 7 s.
+const LONG_ISOLATION: Duration = Duration::from_millis(6500);
+
 /// How long after its end a fault may still have effects.
 const RECOVERY: Duration = Duration::from_secs(45);
 
@@ -29,16 +33,17 @@ const TRAFFIC_AT_REST: u64 = 1000;
 /// The limits that a check enforces.
 #[derive(Clone, Copy)]
 pub(super) struct Bounds {
-    /// How long a dead peer may be listed during other faults.
-    pub(super) dead_during_faults: Duration,
+    /// Whether a host that has found a neighbour after a [`LONG_ISOLATION`] gets the longer bound
+    /// for dead peers.
+    pub(super) excuses_isolation: bool,
     /// Whether starved hosts count as reachable, and the bound for a healthy network also applies
     /// to a host that shuts down.
     pub(super) is_strict: bool,
 }
 
 impl Bounds {
-    pub(super) const DOCUMENTED: Self =
-        Self { dead_during_faults: DEAD_DURING_FAULTS, is_strict: false };
+    pub(super) const DOCUMENTED: Self = Self { excuses_isolation: false, is_strict: false };
+    pub(super) const MASS_FAILURE: Self = Self { excuses_isolation: true, ..Self::DOCUMENTED };
     pub(super) const STRICT: Self = Self { is_strict: true, ..Self::DOCUMENTED };
 }
 
@@ -77,6 +82,10 @@ struct Checker<'a> {
     awake_since: Vec<Option<Duration>>,
     /// Since when each host is neither paused nor starved.
     fit_since: Vec<Option<Duration>>,
+    /// Since when each host has no running neighbour.
+    isolated_since: Vec<Option<Duration>>,
+    /// Each host's longest isolation that has ended.
+    longest_isolation: Vec<Duration>,
     bounds: Bounds,
 }
 
@@ -96,6 +105,8 @@ pub(super) fn check_with(history: &History, bounds: Bounds) -> Verdict {
         died_at: vec![None; n],
         awake_since: vec![None; n],
         fit_since: vec![None; n],
+        isolated_since: vec![None; n],
+        longest_isolation: vec![Duration::ZERO; n],
         bounds,
     };
     checker.run().map_err(|(broken, what)| (broken, format!("at {:?}, {what}", checker.now())))
@@ -107,7 +118,10 @@ impl Checker<'_> {
     }
 
     fn run(&mut self) -> Verdict {
-        let recovered = self.cluster.history.end() + RECOVERY;
+        let end = self.cluster.history.end();
+        self.run_until(end + RECOVERY)?;
+        let was_isolated = self.longest_isolation.iter().any(|it| *it >= LONG_ISOLATION);
+        let recovered = end + if was_isolated { DEAD_DURING_FAULTS } else { RECOVERY };
         self.run_until(recovered)?;
         self.check_lists()?;
         let bytes = |it: &Self| it.cluster.network.counts.bytes;
@@ -139,6 +153,7 @@ impl Checker<'_> {
                     self.check_events(id)?;
                     self.check_replay(id)?;
                     self.check_answers(id)?;
+                    self.track_isolation(id);
                 }
             }
             (0..self.pairs.len()).try_for_each(|id| self.check_dead(id))?;
@@ -198,6 +213,19 @@ impl Checker<'_> {
                     could_dial,
                 );
             }
+        }
+    }
+
+    /// Measures the isolations that crashes cause.
+    fn track_isolation(&mut self, id: Id) {
+        if !self.bounds.excuses_isolation || self.died_at.iter().all(Option::is_none) {
+            return;
+        }
+        let (now, view) = (self.now(), self.checked_views[id].as_ref().expect("it was checked"));
+        if view.neighbours.iter().all(|it| self.died_at[self.cluster.id(it)].is_some()) {
+            self.isolated_since[id].get_or_insert(now);
+        } else if let Some(since) = self.isolated_since[id].take() {
+            self.longest_isolation[id] = self.longest_isolation[id].max(now - since);
         }
     }
 
@@ -283,7 +311,7 @@ impl Checker<'_> {
 
     fn check_dead(&self, dead: Id) -> Verdict {
         let Some(died_at) = self.died_at[dead] else { return Ok(()) };
-        let Bounds { dead_during_faults, is_strict } = self.bounds;
+        let is_strict = self.bounds.is_strict;
         let steps = self.cluster.history.steps.iter();
         let steps = steps.filter(|it| !it.fault.changes_secret());
         let mut recent =
@@ -293,7 +321,7 @@ impl Checker<'_> {
             let is_death = it.fault == Fault::Crash || is_strict && it.fault == Fault::Stop;
             is_death && it.at == died_at && is_lasting
         });
-        if self.now() < died_at + if is_calm { DEAD_WHEN_HEALTHY } else { dead_during_faults } {
+        if self.now() < died_at + if is_calm { DEAD_WHEN_HEALTHY } else { DEAD_DURING_FAULTS } {
             return Ok(());
         }
         (0..self.pairs.len()).try_for_each(|id| {
@@ -303,8 +331,14 @@ impl Checker<'_> {
                 |since: Option<Duration>, time| since.is_some_and(|it| self.now() >= it + time);
             let has_run = lasts(self.fit_since[id], RECOVERY)
                 || lasts(self.awake_since[id], DEAD_DURING_FAULTS);
-            let is_wrong = has_run && self.pairs[id][dead].listed.is_some();
-            require(!is_wrong, Broken::DeadListed, || format!("n{id} lists n{dead}"))
+            let isolation = self.longest_isolation[id];
+            let is_excused =
+                isolation >= LONG_ISOLATION && self.now() < died_at + DEAD_DURING_FAULTS;
+            let is_wrong = has_run && !is_excused && self.pairs[id][dead].listed.is_some();
+            require(!is_wrong, Broken::DeadListed, || match isolation {
+                Duration::ZERO => format!("n{id} lists n{dead}"),
+                _ => format!("n{id} lists n{dead}, after an isolation of {isolation:?}"),
+            })
         })
     }
 
