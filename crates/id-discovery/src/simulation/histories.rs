@@ -98,6 +98,12 @@ fn rare_races_keep_the_guarantees() {
     }
 }
 
+/// A host restarts during a revocation, while packet loss keeps others on the old secret.
+#[test]
+fn restarted_host_awaits_the_peers_that_lag() {
+    check_seeds(6546..6547, History::generate);
+}
+
 /// A host misses a crash shortly before a revocation, and is then alone in the old network.
 #[test]
 #[ignore = "long"]

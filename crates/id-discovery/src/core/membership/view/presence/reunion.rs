@@ -11,8 +11,8 @@ use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 /// How long a peer is awaited. Origin: a dial times out after the same time.
 pub(super) const REUNION_TIME: Duration = Duration::from_secs(10);
 /// How long a peer is awaited if a neighbour still lists it, with an announcement that is too old
-/// to accept. Origin: this is the guaranteed time for detecting a failure, within which that
-/// neighbour has heard or removed the peer.
+/// to accept, or if it [lags](Awaited::lags). Origin: this is the guaranteed time for detecting a
+/// failure, within which that neighbour has heard or removed the peer.
 pub(super) const DISPUTED_REUNION_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -25,20 +25,41 @@ pub(super) struct Reunion {
 #[derive(Debug)]
 struct Awaited {
     until: Duration,
+    /// Whether the peer was last seen under a secret that has been removed. Neighbours cannot list it
+    /// under the new secret until it has followed.
+    lags: bool,
     /// The announcement of an unverified peer, which the node holds nowhere else.
     unverified: Option<SignedAnnouncement>,
 }
 
+impl Awaited {
+    fn new(since: Duration, lags: bool, unverified: Option<SignedAnnouncement>) -> Self {
+        let until = since + if lags { DISPUTED_REUNION_TIME } else { REUNION_TIME };
+        Self { until, lags, unverified }
+    }
+}
+
 impl Reunion {
     pub(super) fn insert(&mut self, peer: PublicKey, unverified: Option<SignedAnnouncement>) {
-        self.peers.insert(peer, Awaited { until: REUNION_TIME, unverified });
+        self.peers.insert(peer, Awaited::new(Duration::ZERO, false, unverified));
+    }
+
+    /// Records that `peer` lags. That prolongs the wait, unless it has ended.
+    pub(super) fn on_lagging(&mut self, peer: &PublicKey, now: Duration) {
+        if let Some(it) = self.peers.get_mut(peer) {
+            it.lags = true;
+            if now < it.until {
+                it.until = self.since + DISPUTED_REUNION_TIME;
+            }
+        }
     }
 
     /// Begins the wait for `peers` again, at the end of an isolation.
     pub(super) fn renew(&mut self, peers: impl Iterator<Item = PublicKey>, now: Duration) {
         for peer in peers {
             self.since = now;
-            self.peers.insert(peer, Awaited { until: now + REUNION_TIME, unverified: None });
+            let lags = self.peers.get(&peer).is_some_and(|it| it.lags);
+            self.peers.insert(peer, Awaited::new(now, lags, None));
         }
     }
 
@@ -75,5 +96,25 @@ impl Reunion {
     /// Returns the unverified peers that are still awaited.
     pub(super) fn unverified(&self, now: Duration) -> impl Iterator<Item = &SignedAnnouncement> {
         self.peers.values().filter(move |it| now < it.until).flat_map(|it| &it.unverified)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use id_proto::iroh_base::SecretKey;
+
+    use super::*;
+
+    #[test]
+    fn lagging_peer_is_awaited_longer_after_the_first_neighbour() {
+        let peers = [1, 2].map(|n| SecretKey::from_bytes(&[n; 32]).public());
+        let mut reunion = Reunion::default();
+        peers.into_iter().for_each(|it| reunion.insert(it, None));
+        reunion.on_lagging(&peers[1], Duration::ZERO);
+        reunion.renew(peers.into_iter(), Duration::from_secs(5));
+        let awaited = |secs| peers.map(|it| reunion.awaits(&it, Duration::from_secs(secs)));
+        assert_eq!([14, 34, 35].map(awaited), [[true, true], [false, true], [false, false]]);
+        reunion.on_lagging(&peers[0], Duration::from_secs(20));
+        assert!(!reunion.awaits(&peers[0], Duration::from_secs(20)), "its wait had ended");
     }
 }
