@@ -290,7 +290,7 @@ impl RosterLinks {
         let has_changed = theirs.roster == secrets.summary().roster
             && !records.is_empty()
             && link.verified.take(VERIFICATION_RATE, now)
-            && secrets.merge_admissions(&records, unix);
+            && secrets.merge_admissions(&peer, &records, unix);
         let own = secrets.summary();
         if theirs == own {
             link.records.clear();

@@ -1,4 +1,5 @@
-//! Decides which received records and keyrings are accepted. Their sender is irrelevant.
+//! Decides which received records and keyrings are accepted. Among members, their sender is
+//! irrelevant.
 //!
 //! The keyring that includes more revocations wins, and otherwise the newer one. A valid keyring
 //! that can neither replace ours nor be ignored is kept as a *rival*, until an operator's node
@@ -25,8 +26,32 @@ enum Verdict {
 }
 
 impl Secrets {
-    /// Merges a peer's records and keyrings. Returns whether anything changed. `now` is the Unix
-    /// time in seconds.
+    /// Merges the response to a pull from `peer`. Returns whether anything changed. `now` is the
+    /// Unix time in seconds.
+    ///
+    /// A machine that has missed the revocation of its invitation signs itself a new lease. A peer
+    /// that is not on the roster therefore cannot deliver a lease by a revoked invitation, unless
+    /// its keyring was signed after that revocation. With such a keyring, it may be a running
+    /// member whose renewals this node has missed.
+    pub(crate) fn merge_from(
+        &mut self,
+        peer: &PublicKey,
+        mut response: SyncResponse,
+        now: u64,
+    ) -> bool {
+        // The peer may have been revoked while the request was in flight.
+        if self.is_revoked(peer) {
+            return false;
+        }
+        if let Some(roster) = self.roster.as_ref().filter(|_| !self.is_listed(peer, now)) {
+            let theirs = response.keyrings.first().filter(|it| self.is_valid(it));
+            let has_followed = |key| theirs.is_some_and(|it| it.excluded.contains(&key));
+            response.records.retain(|it| roster.bypassed_by(it, now).is_none_or(has_followed));
+        }
+        self.merge(response, now)
+    }
+
+    /// Merges records and keyrings, whatever their sender. Returns whether anything changed.
     ///
     /// With a roster, keyrings are accepted only together with the sender's records. Every holder
     /// of a secret then knows the revocations that its signer knew.
@@ -52,10 +77,19 @@ impl Secrets {
         (self.summary(), self.revoking.is_some()) != before
     }
 
-    /// Merges the admissions that a neighbour has pushed. Returns whether the roster changed.
-    pub(crate) fn merge_admissions(&mut self, encoded: &[Vec<u8>], now: u64) -> bool {
+    /// Merges the admissions that the neighbour `peer` has pushed. Returns whether the roster
+    /// changed. A push has no keyring, so the leases that [need one](Self::merge_from) are left to
+    /// a pull.
+    pub(crate) fn merge_admissions(
+        &mut self,
+        peer: &PublicKey,
+        encoded: &[Vec<u8>],
+        now: u64,
+    ) -> bool {
+        let is_member = self.is_listed(peer, now);
         let Some(roster) = &mut self.roster else { return false };
-        let records = roster.verify_admissions(encoded);
+        let mut records = roster.verify_admissions(encoded);
+        records.retain(|it| is_member || roster.bypassed_by(it, now).is_none());
         let deadline = records.iter().map(|it| roster.save_deadline(it, now)).min();
         if !roster.merge(records, now) {
             return false;

@@ -222,13 +222,18 @@ impl Secrets {
 
     /// Returns the `Sync` request for `server`: a pull if `is_pull`, and otherwise a notice, which
     /// only reports this node's summary.
-    pub(crate) fn request(&self, server: &PublicKey, is_pull: bool) -> SyncRequest {
+    pub(crate) fn request(&self, server: &PublicKey, is_pull: bool, now: u64) -> SyncRequest {
         let wanted = self.wanted();
         let prove = |network: &Network| network.prove(&self.me, server);
         let buckets = || self.roster.as_ref().map(Roster::buckets).unwrap_or_default();
         // The id of a lost roster lets the server recognise a member whose secret is too old.
         let roster = self.admission.as_ref().map(|it| it.roster).filter(|_| is_pull);
-        let own = self.summary();
+        let mut own = self.summary();
+        // A server omits the keyring that its caller has, but `merge_from` needs it as evidence.
+        let has_closed = self.roster.as_ref().is_some_and(|it| it.has_closed_leases(now));
+        if is_pull && has_closed && !self.is_listed(server, now) {
+            own.keyrings = Summary::default().keyrings;
+        }
         SyncRequest {
             proof: Some(prove(&wanted.used)),
             more_proofs: wanted.accepted.iter().chain(self.removed()).map(prove).collect(),

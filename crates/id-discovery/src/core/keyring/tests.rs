@@ -1,3 +1,4 @@
+mod access;
 mod model;
 mod years;
 
@@ -61,7 +62,7 @@ impl Secrets {
 
     /// Pulls from `server`, and returns whether that changed anything.
     fn pull(&mut self, server: &Self) -> bool {
-        let response = server.respond(&self.me, &self.request(&server.me, true), || true, 0);
+        let response = server.respond(&self.me, &self.request(&server.me, true, 0), || true, 0);
         response.is_ok_and(|response| self.merge(response, 0))
     }
 }
@@ -427,7 +428,7 @@ fn revoked_node_stops_dialling_until_its_revocation_becomes_void() {
         by.change_roster(&change, &keys(seed, 100), format!("new-{seed}"), UNIX).unwrap();
     };
     let pull = |to: &mut Secrets, from: &Secrets| {
-        to.merge(from.difference(&to.request(&from.me, true)), now)
+        to.merge(from.difference(&to.request(&from.me, true, now)), now)
     };
     change(&mut senior, 1, Adopt([1, 2, 3].map(|seed| (id(seed), None)).into()));
     change(&mut senior, 1, AddOperator(id(2)));

@@ -103,6 +103,20 @@ impl Roster {
         (is_running || may_begin()).then(|| renewed_at.map_or(0, |at| at.saturating_add(lease / 2)))
     }
 
+    /// Returns whether a reusable invitation is revoked, or marked as closing.
+    pub(crate) fn has_closed_leases(&self, now: u64) -> bool {
+        self.reusable().any(|(_, it)| it.state(now) == InviteState::Revoked)
+    }
+
+    /// Returns the key of a revoked invitation, if `record` claims a lease by it for a node that is
+    /// not a member.
+    pub(crate) fn bypassed_by(&self, record: &SignedRecord, now: u64) -> Option<PublicKey> {
+        let key = invitation_in(&record.action)?;
+        let invite = self.invitations().get(&key).filter(|it| it.lease_secs.is_some())?;
+        (invite.state(now) == InviteState::Revoked && self.member(&record.author, now).is_none())
+            .then_some(key)
+    }
+
     /// Signs `join` with the time `now`, and adds it. Returns whether the roster has changed.
     pub(crate) fn renew(&mut self, key: &SecretKey, join: &RecordAction, now: u64) -> bool {
         let record = SignedRecord::sign(self.id(), join.clone(), now, key).ok();

@@ -93,7 +93,9 @@ fn pair() -> (Node, Node) {
     let lease_secs = Some(LEASE);
     operator
         .change(RosterChange::Invite { key: id(50), name: None, valid_secs: 60, lease_secs }, at);
-    member.secrets.merge(operator.secrets.difference(&member.secrets.request(&id(1), true)), UNIX);
+    member
+        .secrets
+        .merge(operator.secrets.difference(&member.secrets.request(&id(1), true, UNIX)), UNIX);
     operator.link(&[2], at);
     member.link(&[1], at);
     operator.send(&mut member, at);

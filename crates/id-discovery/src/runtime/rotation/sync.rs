@@ -156,12 +156,12 @@ impl SyncDriver {
 
     fn start(&mut self, mut job: SyncJob) {
         let secrets = self.parts.handle.lock();
-        let request = secrets.request(&job.peer.id, job.kind == SyncKind::Pull);
+        let (key, now) = (self.parts.host.endpoint.secret_key(), self.parts.unix());
+        let request = secrets.request(&job.peer.id, job.kind == SyncKind::Pull, now);
         let wanted = secrets.wanted();
         let may_fall_back = job.kind == SyncKind::Pull && secrets.roster().is_none();
         let fallback = may_fall_back.then(|| (wanted.all().cloned().collect(), secrets.version()));
         let roster = secrets.roster().filter(|_| job.kind == SyncKind::Pull).cloned();
-        let (key, now) = (self.parts.host.endpoint.secret_key(), self.parts.unix());
         let id = secrets.admission().map(|it| it.roster).filter(|_| job.kind == SyncKind::Pull);
         let sign = |join| SignedRecord::sign(id?, join, now, key).ok();
         let joins = secrets.applications(now).into_iter().filter_map(sign).collect();

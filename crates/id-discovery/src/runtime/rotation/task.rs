@@ -287,10 +287,7 @@ impl RotationTask {
         let theirs = response.summary.roster;
         let (has_changed, own) = {
             let mut secrets = self.parts.handle.lock();
-            // The peer may have been revoked while the request was in flight.
-            let has_changed =
-                !secrets.is_revoked(&peer.id) && secrets.merge(response, self.parts.unix());
-            (has_changed, secrets.summary().roster)
+            (secrets.merge_from(&peer.id, response, self.parts.unix()), secrets.summary().roster)
         };
         if has_changed {
             self.commit(Some(peer)).await;

@@ -104,7 +104,7 @@ impl<'a> Cluster<'a> {
         let unix = first.params.clock(Duration::ZERO).unix;
         first.secrets.change_roster(&change, &first.keys, String::new(), unix).expect("valid");
         for host in others {
-            let response = first.secrets.difference(&host.secrets.request(&operator, true));
+            let response = first.secrets.difference(&host.secrets.request(&operator, true, 0));
             assert!(host.secrets.merge(response, unix.as_secs()));
         }
     }
@@ -245,7 +245,7 @@ impl<'a> Cluster<'a> {
         let (now, is_pull) =
             (self.hosts[id].params.clock(self.network.now), job.kind == SyncKind::Pull);
         let (caller, peer, unix) = (self.key(id), self.id(&job.peer.id), now.unix.as_secs());
-        let request = self.hosts[id].secrets.request(&job.peer.id, is_pull);
+        let request = self.hosts[id].secrets.request(&job.peer.id, is_pull, unix);
         let response = self.hosts[peer].secrets.respond(&caller, &request, || true, unix);
         let notice = || self.hosts[peer].secrets.revocation_notice(&caller, request.summary);
         let Some(response) =
@@ -257,7 +257,7 @@ impl<'a> Cluster<'a> {
             self.hosts[peer].running().hints.push(KeyringHint::Notice(caller, request.summary));
         }
         let (host, theirs) = (&mut self.hosts[id], Some(response.summary));
-        let has_changed = is_pull && host.secrets.merge(response, unix);
+        let has_changed = is_pull && host.secrets.merge_from(&job.peer.id, response, unix);
         if has_changed {
             host.commit(Some(job.peer.id), &mut self.network);
         }

@@ -218,7 +218,7 @@ impl World {
         else {
             return;
         };
-        let mut request = secrets.request(&id, false);
+        let mut request = secrets.request(&id, false, now.as_secs());
         (request.summary, request.buckets) = (Summary::default(), Some(BucketDigests::default()));
         let Ok(response) = secrets.respond(&id, &request, || false, now.as_secs()) else { return };
         let Some(keyring) = response.keyrings.first().cloned() else { return };
@@ -396,7 +396,7 @@ impl World {
         if secrets.is_revoked(&job.peer.id) {
             return self.node(at).queue.on_ended(&job);
         }
-        let request = secrets.request(&job.peer.id, job.kind == SyncKind::Pull);
+        let request = secrets.request(&job.peer.id, job.kind == SyncKind::Pull, now.as_secs());
         let is_known = || self.machines[peer].known.contains(&at);
         let server = self.secrets(peer).filter(|_| self.can_reach(at, peer));
         let response =
@@ -408,7 +408,7 @@ impl World {
         if job.kind == SyncKind::Notice {
             return self.node(peer).queue.on_notice(me, [request.summary, theirs], now);
         }
-        if self.node(at).secrets.merge(response, now.as_secs()) {
+        if self.node(at).secrets.merge_from(&job.peer.id, response, now.as_secs()) {
             self.commit(at, Some(peer), request.summary);
         }
         let node = self.node(at);

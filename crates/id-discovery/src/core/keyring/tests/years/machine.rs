@@ -246,14 +246,15 @@ impl Machine {
         let (unix, before) = (self.unix(now), [self.summary(), peer.summary()]);
         let needs_sponsor = self.secrets().needs_sponsor(unix);
         if before[0] != before[1] || needs_sponsor {
-            let request = self.secrets().request(&peer.id(), true);
+            let request = self.secrets().request(&peer.id(), true, unix);
             let synced = peer.secrets().respond(&self.id(), &request, || true, peer.unix(now)).ok();
             let joins = match needs_sponsor || synced.is_none() {
                 true => self.secrets().applications(unix),
                 false => Vec::new(),
             };
             let admitted = joins.into_iter().find_map(|join| self.apply(join, peer, now).ok());
-            if admitted.or(synced).is_some_and(|it| self.secrets_mut().merge(it, unix)) {
+            let response = admitted.or(synced);
+            if response.is_some_and(|it| self.secrets_mut().merge_from(&peer.id(), it, unix)) {
                 self.settle(now);
             }
         }

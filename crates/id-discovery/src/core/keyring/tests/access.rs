@@ -1,0 +1,78 @@
+//! Machines that must stay out, each beside a machine that must not be refused.
+
+use id_proto::roster::{RecordAction, SignedRecord, Voucher};
+
+use super::*;
+
+const LEASE: u64 = 3600;
+const NOW: u64 = UNIX.as_secs();
+const GUEST: u8 = 7;
+const INVITATION: u8 = 50;
+
+/// Returns a founder, and a guest that has joined by a reusable invitation.
+fn founder_and_guest() -> (Secrets, Secrets) {
+    let (mut founder, mut guest) = (founder(), node(GUEST, "old"));
+    let (valid_secs, lease_secs) = (100 * LEASE, Some(LEASE as u32));
+    let invite = RosterChange::Invite { key: id(INVITATION), name: None, valid_secs, lease_secs };
+    founder.change_roster(&invite, &keys(1, 100), String::new(), UNIX).unwrap();
+    let roster = founder.roster.as_ref().unwrap().id();
+    let voucher = Voucher::sign(&key(INVITATION), roster, &id(GUEST));
+    let join = RecordAction::Join { voucher, name: None };
+    let join = SignedRecord::sign(roster, join, NOW, &key(GUEST)).unwrap();
+    founder.sponsor(&id(GUEST), join.bytes(), UNIX).unwrap();
+    assert!(pull_at(&mut guest, &founder, NOW));
+    (founder, guest)
+}
+
+fn pull_at(to: &mut Secrets, from: &Secrets, now: u64) -> bool {
+    let response = from.respond(&to.me, &to.request(&from.me, true, now), || true, now);
+    response.is_ok_and(|it| to.merge_from(&from.me, it, now))
+}
+
+fn revoke(founder: &mut Secrets, target: u8, currency: Currency) {
+    founder.set_currency(currency);
+    let revoke = RosterChange::Revoke { keys: vec![id(target)], with_members: false };
+    founder.change_roster(&revoke, &keys(1, 100), format!("after {target}"), UNIX).unwrap();
+}
+
+/// Lets the guest sign a lease at `now`, if its own roster allows that.
+fn renew(guest: &mut Secrets, now: u64) {
+    let keys = SigningKeys { identity: key(GUEST), operator: None };
+    guest.settle(&keys, String::new, Duration::from_secs(now));
+    assert!(guest.is_listed(&id(GUEST), now));
+}
+
+#[test]
+fn lapsed_machine_returns_only_while_its_invitation_is_open() {
+    for closed in [None, Some(Currency::Current), Some(Currency::MayBeStale)] {
+        let ((mut founder, mut guest), later) = (founder_and_guest(), NOW + 3 * LEASE);
+        closed.into_iter().for_each(|currency| revoke(&mut founder, INVITATION, currency));
+        renew(&mut guest, later);
+        let lease = guest.roster.as_ref().unwrap().leases_of(&id(GUEST))[0].bytes().to_vec();
+        let mut neighbour = restarted(&founder, wanted("old", &[]));
+        neighbour.merge_admissions(&id(GUEST), &[lease], later);
+        pull_at(&mut founder, &guest, later);
+        for member in [&founder, &neighbour] {
+            assert_eq!(member.is_listed(&id(GUEST), later), closed.is_none(), "{closed:?}");
+        }
+        pull_at(&mut guest, &founder, later);
+        assert_eq!(guest.keyring == founder.keyring, closed.is_none(), "{closed:?}");
+    }
+}
+
+/// The founder was off, so the guest's lease seems to have lapsed. It may also have revoked another
+/// member meanwhile, which the guest has not heard of.
+#[test]
+fn running_member_of_a_revoked_invitation_is_accepted_by_a_stale_node() {
+    for has_revoked_offline in [false, true] {
+        let ((mut founder, mut guest), later) = (founder_and_guest(), NOW + 3 * LEASE);
+        revoke(&mut founder, INVITATION, Currency::Current);
+        assert!(pull_at(&mut guest, &founder, NOW));
+        (NOW..=later).step_by(LEASE as usize / 2).for_each(|now| renew(&mut guest, now));
+        if has_revoked_offline {
+            revoke(&mut founder, 3, Currency::MayBeStale);
+        }
+        assert!(!founder.is_listed(&id(GUEST), later));
+        assert!(pull_at(&mut founder, &guest, later) && founder.is_listed(&id(GUEST), later));
+    }
+}
