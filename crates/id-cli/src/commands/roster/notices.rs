@@ -1,9 +1,16 @@
 //! The warnings of `members` about expiring invitations and expired leases.
 
+use std::collections::BTreeSet;
+
 use id_client::id_proto::{Keyring, SecretState};
 use id_node::roster::{Expiring, Roster};
 
+use super::listing::invitation_label;
 use crate::{clock::unix_now, stderr};
+
+/// Maximum number of former members whose ids the advice lists. Origin: readability. Revoking the
+/// invitation is enough, except through a member that has not received that revocation.
+const MAX_NAMED: usize = 5;
 
 /// Warns of the invitations in use that expire soon, or have expired.
 pub(super) fn warn_of_expiry(roster: &Roster) {
@@ -18,17 +25,33 @@ pub(super) fn warn_of_expiry(roster: &Roster) {
 /// member still holds the secret. `saved` must be the roster in the node's data directory, the only
 /// copy that retains expired leases.
 pub(super) fn warn_of_former_members(saved: &Roster, keyring: &Keyring) {
-    let n_former =
-        saved.lapsed(unix_now()).values().filter(|end| **end > replaced_at(keyring)).count();
-    if n_former > 0 {
-        stderr::warning(&format!(
-            "former members whose lease has ended may still hold the secret ({n_former}), and use \
-             services that have no `allow`"
-        ));
-        stderr::hint(
+    let (now, replaced_at) = (unix_now(), replaced_at(keyring));
+    let lapsed = saved.lapsed(now).into_iter().filter(|(_, end)| *end > replaced_at);
+    let former: Vec<_> = lapsed.map(|(id, _)| id).collect();
+    if former.is_empty() {
+        return;
+    }
+    stderr::warning(&format!(
+        "former members whose lease has ended may still hold the secret ({}), and use services that \
+         have no `allow`",
+        former.len()
+    ));
+    let open: BTreeSet<_> = former.iter().flat_map(|id| saved.open_to(id, now)).collect();
+    if open.is_empty() {
+        return stderr::hint(
             "replace it with `id-cli secret add`, `secret use` and `secret remove`, or set allow=@*",
         );
     }
+    let labels: Vec<_> =
+        open.iter().map(|key| invitation_label(key, &saved.invitations()[key])).collect();
+    let ids = former.iter().filter(|_| former.len() <= MAX_NAMED).map(|id| format!(" {id}"));
+    let invitations = open.iter().map(|key| format!(" --invitation {}", key.fmt_short()));
+    stderr::hint(&format!(
+        "they can also return, and get a new secret, while their invitation is open: {}. To keep \
+         them out, run `id-cli revoke{}`; running members stay",
+        labels.join(", "),
+        ids.chain(invitations).collect::<String>()
+    ));
 }
 
 /// Returns the Unix time since which only the newest secret is valid, or 0 if an older one is still

@@ -156,6 +156,15 @@ impl Roster {
         all.filter(move |it| is_operator || it.members.contains(&node))
     }
 
+    /// Returns the keys of the open invitations by which `node` has had a lease, and can regain it.
+    #[doc(hidden)]
+    pub fn open_to(&self, node: &PublicKey, now: u64) -> impl Iterator<Item = PublicKey> {
+        let keys = self.leases_of(node).into_iter().filter_map(|it| invitation_in(&it.action));
+        keys.filter(move |key| {
+            self.invitations().get(key).is_some_and(|it| it.state(now) == InviteState::Open)
+        })
+    }
+
     /// Returns the nodes that are no longer members because their lease has ended, as far as this
     /// copy remembers them. Each comes with a Unix time that is at most an hour after the end of
     /// its lease.
