@@ -221,9 +221,12 @@ impl Secrets {
         let used = with(SecretState::Used).next().or(self.successor.as_ref());
         let used = used.unwrap_or(&self.configured.used).clone();
         // Secrets that only the local configuration accepts stay accepted, unless an operator has
-        // removed them.
+        // removed them. A member that has lost its keyring has to assume that.
         let is_own = |it: &&Network| {
-            let is_removed = self.keyring.is_some() && self.history.is_removed(it.tag());
+            let is_removed = match self.keyring {
+                Some(_) => self.history.is_removed(it.tag()),
+                None => self.roster.is_some() || self.has_lost_roster(),
+            };
             it.tag() != used.tag() && !self.is_in_keyring(it.tag()) && !is_removed
         };
         let own = self.configured.accepted.iter().filter(is_own);
@@ -238,8 +241,13 @@ impl Secrets {
         // Only operators change the secret of a network with a roster.
         let has_roster = self.roster.is_some();
         let is_same = has_roster || configured.all().any(|network| self.knows(network.tag()));
-        self.successor =
-            Some(self.wanted().used).filter(|it| self.history.outdates(&configured, it));
+        // The history may have been lost with the keyring, so a member does not rely on it to tell
+        // that the configured secret is outdated.
+        let is_member_of = |it: &Network| {
+            (has_roster || self.has_lost_roster()) && it.is_private() && it.topic() == used.topic()
+        };
+        self.successor = Some(self.wanted().used)
+            .filter(|it| is_member_of(it) || self.history.outdates(&configured, it));
         if !has_roster && self.successor.is_none() && !self.is_in_keyring(used.tag()) {
             (self.keyring, self.networks, self.rivals) = (None, Vec::new(), Vec::new());
         }

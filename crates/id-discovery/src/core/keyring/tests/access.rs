@@ -76,3 +76,22 @@ fn running_member_of_a_revoked_invitation_is_accepted_by_a_stale_node() {
         assert!(pull_at(&mut founder, &guest, later) && founder.is_listed(&id(GUEST), later));
     }
 }
+
+#[test]
+fn damaged_keyring_does_not_revive_a_configured_secret() {
+    let mut founder = founder();
+    revoke(&mut founder, 3, Currency::Current);
+    for configured in [wanted("old", &[]), wanted("after 3", &["old"])] {
+        for roster in [founder.roster.clone(), None] {
+            let (used, admission) = (Some(founder.wanted().used), founder.admission.clone());
+            let persisted = PersistedSecrets { used, roster, admission, ..Default::default() };
+            let mut node = Secrets::new(id(2), configured.clone(), BTreeSet::new(), persisted);
+            assert_eq!(secrets_of(&node.wanted()), "after 3");
+            node.configure(configured.clone());
+            assert_eq!(secrets_of(&node.wanted()), "after 3", "after a reload");
+            assert!(pull_at(&mut node, &founder, NOW));
+            assert_eq!(node.summary(), founder.summary());
+            assert_eq!(secrets_of(&node.wanted()), "after 3");
+        }
+    }
+}
