@@ -66,12 +66,17 @@ impl SecretSettings {
     /// secret was replaced.
     pub fn in_use(&self, dir: &DataDir) -> (Network, bool) {
         let me = dir.identity().unwrap_or_else(|_| SecretKey::generate()).public();
-        let secrets = self.resume(me, storage::load(dir, Clock::start().now().unix).0);
+        let secrets = self.resume(me, self.load(dir).0);
         (secrets.wanted().used, secrets.is_configured_replaced())
     }
 
     pub(super) fn wanted(&self) -> ActiveNetworks {
         ActiveNetworks { used: self.network.clone(), accepted: self.accepted.clone() }
+    }
+
+    fn load(&self, dir: &DataDir) -> (PersistedSecrets, KeptKeyring) {
+        dir.repair_keyring(&self.network);
+        storage::load(dir, Clock::start().now().unix)
     }
 
     fn resume(&self, me: PublicKey, earlier: PersistedSecrets) -> Secrets {
@@ -270,7 +275,7 @@ fn resume(
     dir: Option<Arc<DataDir>>,
     unsaved: Option<Snapshot>,
 ) -> (Secrets, Storage, BTreeSet<PublicKey>) {
-    let saved = || dir.as_ref().map(|dir| storage::load(dir, Clock::start().now().unix));
+    let saved = || dir.as_ref().map(|dir| settings.load(dir));
     let (earlier, mut kept): (_, KeptKeyring) =
         unsaved.map(Snapshot::into_loaded).or_else(saved).unwrap_or_default();
     let secrets = settings.resume(me, earlier);

@@ -10,7 +10,8 @@ use std::{
 pub(super) use id_client::local::KEYRING;
 pub(crate) use id_client::local::keyring_file::MAX_TRUSTED;
 use id_client::local::keyring_file::{KeyringFile, STATES, VERSION};
-use id_proto::{NetworkTag, SignedKeyring, iroh_base::PublicKey};
+use id_proto::{Network, NetworkTag, SecretState, SignedKeyring, iroh_base::PublicKey};
+use tracing::warn;
 
 use super::{
     DataDir, DataDirError,
@@ -58,6 +59,23 @@ impl DataDir {
             quarantine(&path, &error.to_string());
             KeptKeyring::default()
         })
+    }
+
+    /// Replaces a corrupt `keyring` by a history in which the saved secret has replaced
+    /// `configured`. An exclusion may have removed that secret, and only the file recorded it.
+    pub(crate) fn repair_keyring(&self, configured: &Network) {
+        let is_successor = |it: &Network| {
+            it.is_private() && it.topic() == configured.topic() && it.tag() != configured.tag()
+        };
+        let saved = self.network().ok().flatten().filter(is_successor);
+        let is_corrupt = || configured.is_private() && read(&self.path.join(KEYRING)).is_err();
+        let Some(saved) = saved.filter(|_| is_corrupt()) else { return };
+        let history = [(configured.tag(), SecretState::Removed), (saved.tag(), SecretState::Used)];
+        let (network, history) = (Some(saved.tag()), SecretHistory(history.into()));
+        let kept = KeptKeyring { network, history, ..self.load_keyring() };
+        if let Err(error) = self.save_keyring(&kept) {
+            warn!(%error, "cannot save which secrets were replaced");
+        }
     }
 
     pub(crate) fn save_keyring(&self, kept: &KeptKeyring) -> Result<(), DataDirError> {
@@ -120,9 +138,26 @@ pub(crate) fn encode(kept: &KeptKeyring) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use id_proto::{Keyring, KeyringSecret, SecretState, iroh_base::SecretKey};
+    use id_proto::{Keyring, KeyringSecret, iroh_base::SecretKey};
 
     use super::*;
+
+    #[test]
+    fn only_a_corrupt_file_outdates_the_configured_secret() {
+        let network = |topic, secret| Network::derive(topic, secret).unwrap();
+        for (is_corrupt, topic, is_removed) in
+            [(true, "office", true), (false, "office", false), (true, "lab", false)]
+        {
+            let home = tempfile::tempdir().unwrap();
+            let dir = DataDir::open(home.path()).unwrap();
+            dir.save_network(&network("office", "new")).unwrap();
+            let file = if is_corrupt { vec![0; 64] } else { encode(&KeptKeyring::default()) };
+            dir.write(KEYRING, &file).unwrap();
+            let configured = network(topic, "old");
+            dir.repair_keyring(&configured);
+            assert_eq!(dir.load_keyring().history.is_removed(configured.tag()), is_removed);
+        }
+    }
 
     #[test]
     fn round_trip_and_corruption() {
