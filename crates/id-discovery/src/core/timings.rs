@@ -147,10 +147,13 @@ pub(crate) struct HandoverTimings {
     /// How long a removed secret is served, unless its topic is confined. Origin: a keyring spreads
     /// within seconds, and the operator has confirmed before that all members have the new secret.
     pub(crate) removed_for: Duration,
-    /// How long a confined topic is kept for members that have not received the new secret. Those
-    /// members still serve the revoked node, so they must eventually be cut off. Origin: a guess;
-    /// it is far longer than an overloaded machine needs for a pull.
+    /// How long a confined topic is kept for members that have not received the new secret, after
+    /// the last member has arrived in the new topic. The revoked node hears the network through
+    /// those members, so they must be cut off. Origin: releases up to 0.1.4 take this long.
     pub(crate) confined_for: Duration,
+    /// The longest time for which arrivals keep a confined topic. Origin: a guess; it is far longer
+    /// than hundreds of overloaded members need.
+    pub(crate) max_confined_for: Duration,
     /// The interval at which a node in several topics checks for missing links and for topics to
     /// leave. Origin: each check reads the whole table, so it does not run on every input.
     pub(crate) review_interval: Duration,
@@ -165,7 +168,8 @@ pub(crate) const HANDOVER: HandoverTimings = HandoverTimings {
     fill: Duration::from_secs(10),
     linger: Duration::from_secs(3),
     removed_for: Duration::from_secs(10),
-    confined_for: Duration::from_secs(300),
+    confined_for: Duration::from_secs(40),
+    max_confined_for: Duration::from_secs(300),
     review_interval: Duration::from_millis(500),
     finish_after: Duration::from_secs(25),
 };

@@ -1,6 +1,9 @@
 //! Revocations that meet ordinary mishaps. A scenario that takes a [`Kind`] runs with both.
 
-use std::fs;
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
 
@@ -12,6 +15,9 @@ use crate::{report::Finding, world::World};
 
 /// A number that no host has, for a copy of a data directory.
 const BACKUP: usize = 99;
+/// How long an excluded machine may hear the members through one that lags. Origin: the manual's
+/// 40 s, and the time to detect a failure.
+const CUT_OFF_TIME: Duration = Duration::from_secs(55);
 
 /// How a network decides on its members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,19 +167,24 @@ pub(super) fn interrupted(world: &mut World) -> Result<Finding> {
     ensure!(!can_fetch(world, 3)?, "the revoked machine fetches a file with the old secret");
     let [status, error] = world.expect(1, &["secret", "status"], 3)?;
     ensure!(!status.contains("shut out") && error.contains("unfinished"), "{status}\n{error}");
-    await_without_laggard(world)?;
+    await_cut_off_laggard(world)?;
     Ok(Finding::count(0))
 }
 
-/// Checks that the status names host 4 for as long as it runs without the new secret. Then stops it,
-/// since the members would keep the old topic for five minutes, and waits for the change to end.
-fn await_without_laggard(world: &mut World) -> Result<()> {
+/// Checks that the status names host 4, which runs without the new secret. The members must then
+/// cut it off, because the excluded host 3 hears them through it.
+fn await_cut_off_laggard(world: &mut World) -> Result<()> {
+    let start = Instant::now();
     until("the status names only the member that lags", || {
         let [status, _] = world.expect(1, &["secret", "status"], 3)?;
         let lacking: Vec<_> = status.lines().filter(|it| it.contains("lacks the newest")).collect();
         Ok(matches!(lacking[..], [line] if line.contains("n04")) && status.contains("shut out"))
     })?;
-    world.stop(&[4])?;
+    until("the excluded machine lists no member", || {
+        world.follow_logs()?;
+        Ok(world.held(3, &[1, 2]).is_empty())
+    })?;
+    ensure!(start.elapsed() < CUT_OFF_TIME, "it has heard them for {:?}", start.elapsed());
     await_one_network(world, &[1, 2], &[3, 4])
 }
 
@@ -305,14 +316,12 @@ pub(super) fn restored(world: &mut World, kind: Kind) -> Result<Finding> {
 pub(super) fn stranded(world: &mut World) -> Result<Finding> {
     shared_secret_office(world, 3)?;
     let config = world.configure(4, "")?.display().to_string();
-    let flags = [&PRIVATE[..], &["--config", &config]].concat();
-    world.start(4, &flags)?;
+    world.start(4, &[&PRIVATE[..], &["--config", &config]].concat())?;
     await_agreement(world, &[1, 2, 3, 4])?;
     world.expect(2, &["secret", "add", "--timeout", "1"], 3)?;
     world.expect(2, &["secret", "use"], 1)?;
     world.expect(1, &["secret", "exclude", "n03", "--yes", "--timeout", "3"], 3)?;
-    await_without_laggard(world)?;
-    world.start(4, &flags)?;
+    await_cut_off_laggard(world)?;
     let operator = operators(world, 1)?.join(",");
     world.configure(4, &format!("secret-operator = \"{operator}\""))?;
     world.reload(4)?;

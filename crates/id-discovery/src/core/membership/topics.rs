@@ -66,6 +66,8 @@ pub(super) struct Topic {
     pub(super) digest: TableDigest,
     /// Until when the first announcements of known peers are expected.
     pub(super) filling_until: Option<Duration>,
+    /// When this node entered the topic, or a known peer last did.
+    arrived_at: Duration,
     /// When the node first entered a newer topic.
     pub(super) superseded_at: Option<Duration>,
     /// The last response to a poll of the links, and the time of that poll.
@@ -86,6 +88,7 @@ impl Topic {
             n_peers,
             digest,
             filling_until,
+            arrived_at: Duration::ZERO,
             superseded_at,
             polled,
         }
@@ -205,6 +208,12 @@ impl Membership {
         self.topics.iter().any(|it| it.filling_until.is_some())
     }
 
+    /// Returns when this node or a known peer last entered the topic of an accepted secret.
+    pub(crate) fn last_arrival(&self) -> Duration {
+        let accepted = self.topics.iter().filter(|it| !it.is_removed);
+        accepted.map(|it| it.arrived_at).max().unwrap_or_default()
+    }
+
     /// Replaces the topics, the best first. `former` are the nodes that an operator has removed.
     pub(crate) fn set_topics(
         &mut self,
@@ -248,7 +257,7 @@ impl Membership {
         self.syncs.enter_topic(tag);
         self.announcer.enter_topic(tag, &self.table, now, &mut self.out);
         let filling_until = Some(now.mono + HANDOVER.fill);
-        Topic { filling_until, ..Topic::new(tag, self.access.clone()) }
+        Topic { filling_until, arrived_at: now.mono, ..Topic::new(tag, self.access.clone()) }
     }
 
     /// Drops the state of the worst topic. Entries with its tag stay in the table.
@@ -307,11 +316,12 @@ impl Membership {
         self.out.changed = true;
     }
 
-    /// Extends the time for which a topic is filling, after one of its first links or a known
-    /// peer's first announcement there.
+    /// Records one of a topic's first links, or a known peer's first announcement there. That
+    /// extends the time for which the topic is filling.
     pub(super) fn on_topic_progress(&mut self, tag: NetworkTag, now: Duration) {
-        if let Some(until) = self.topic_mut(tag).and_then(|it| it.filling_until.as_mut()) {
-            *until = now + HANDOVER.fill;
+        if let Some(topic) = self.topic_mut(tag) {
+            topic.arrived_at = now;
+            topic.filling_until = topic.filling_until.map(|_| now + HANDOVER.fill);
         }
     }
 

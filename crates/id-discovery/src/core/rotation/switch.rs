@@ -215,10 +215,12 @@ impl Switch {
             let stays = match it.vacated_at {
                 _ if is_spare && !is_needed => false,
                 Some(at) => now.mono < at + HANDOVER.linger,
+                None if now.mono < removed_at + HANDOVER.removed_for => true,
                 None if self.restrictions.confined.contains(&tag) => {
-                    now.mono < removed_at + HANDOVER.confined_for
+                    now.mono < members.last_arrival() + HANDOVER.confined_for
+                        && now.mono < removed_at + HANDOVER.max_confined_for
                 }
-                None => now.mono < removed_at + HANDOVER.removed_for || members.is_filling(),
+                None => members.is_filling(),
             };
             // If all peers have moved on with a keyring, no leave is sent. It is not needed, and
             // every node would have to handle the broadcast.

@@ -164,19 +164,31 @@ fn change_causes_no_event_and_one_broadcast() {
     );
 }
 
-#[test]
-fn confined_topic_is_kept_for_a_member_that_lags() {
-    let mut office = Office::new(2);
+/// Returns the seconds for which the old topic is kept, if one of `n_members` never follows, and
+/// another follows every 30 s.
+fn time_in_confined_topic(n_members: u16) -> usize {
+    let mut office = Office::new(n_members);
     office.replace("new", true);
-    for _ in 0..29 {
-        office.announce(0, "new");
-        office.announce(1, "old");
-        office.run_for(secs(10));
+    let n_members = usize::from(n_members);
+    for step in 0..40 {
+        for member in 0..n_members {
+            let has_followed = member + 1 < n_members && step >= 3 * member;
+            office.announce(member, if has_followed { "new" } else { "old" });
+        }
+        assert!(office.events.is_empty() && !office.has_sent_leave());
+        office.run_for(millis(10_100));
+        if office.n_topics() == 1 {
+            assert!(office.has_sent_leave());
+            assert_eq!(office.view().entries.len(), n_members, "no peer is removed for that");
+            return 10 * (step + 1);
+        }
     }
-    assert!(office.n_topics() == 2 && office.events.is_empty() && !office.has_sent_leave());
-    office.run_for(secs(11));
-    assert!(office.n_topics() == 1 && office.has_sent_leave());
-    assert_eq!(office.view().entries.len(), 2, "only the failure detector removes a peer");
+    panic!("the topic is never left");
+}
+
+#[test]
+fn confined_topic_is_kept_while_members_arrive() {
+    assert_eq!([2, 4, 14].map(time_in_confined_topic), [40, 100, 300]);
 }
 
 #[test]
