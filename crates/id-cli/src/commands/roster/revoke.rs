@@ -151,7 +151,7 @@ fn report_unseen_records(operator: &PublicKey, secrets: &Secrets) {
 
 /// Names the invitations whose members this machine may not all know.
 fn report_closing(roster: &Roster) {
-    let closing = roster.invitations().iter().filter(|(_, it)| it.is_closing());
+    let closing = roster.closed_with(&[], unix_now());
     let labels: Vec<_> = closing.map(|(key, it)| invitation_label(key, it)).collect();
     if !labels.is_empty() {
         stderr::note(&format!(

@@ -4,13 +4,14 @@
 //! for which it could backdate a join. The record that closes an invitation lists the users that
 //! stay members, and so expels all other users. Only a node with a current copy of the roster knows
 //! all users, and may sign that record. A node with a stale copy marks the invitation as *closing*
-//! instead.
+//! instead. Its clock may be wrong too, so it does not decide which invitations have expired: it
+//! *requests* that a node with a current copy closes them.
 
 use std::collections::BTreeSet;
 
 use id_proto::{
     iroh_base::{PublicKey, SecretKey},
-    roster::{RecordAction, RosterChange, SignedRecord},
+    roster::{RecordAction, RecordHash, RosterChange, SignedRecord},
 };
 
 use super::{Invite, InviteState, Roster, RosterRefusal, changes::in_chunks, state::CLOSING};
@@ -79,14 +80,26 @@ impl Roster {
         if with_members {
             revoked.extend(self.removed_with(keys).into_iter().filter(|it| *it != me));
         }
+        let (mut requests_closure, mut answered) = (false, Vec::new());
         match currency {
-            Currency::Current => revoked.append(&mut closed),
-            // The network may still have members of an invitation that this copy has dropped.
+            Currency::Current => {
+                revoked.append(&mut closed);
+                answered.extend(self.open_requests());
+            }
             Currency::MayBeStale => {
-                closed.extend(self.shelved().filter_map(|it| match it.action {
-                    RecordAction::Invite { key, lease_secs: Some(_), .. } => Some(key),
-                    _ => None,
-                }))
+                let is_only_expired = |key: &PublicKey| {
+                    let invite = &self.invitations()[key];
+                    !keys.contains(key) && !keys.contains(&invite.by) && !invite.is_closing()
+                };
+                requests_closure = closed.extract_if(.., is_only_expired).count() > 0;
+                // The network may still have members of an invitation that this copy has dropped.
+                for record in self.shelved() {
+                    let RecordAction::Invite { key, lease_secs, .. } = record.action else {
+                        continue;
+                    };
+                    closed.extend(keys.contains(&record.author).then_some(key));
+                    requests_closure |= lease_secs.is_some();
+                }
             }
         }
         let revoke = |key: &PublicKey| {
@@ -100,11 +113,19 @@ impl Roster {
             !self.revoked().contains(key)
                 && !self.invitations().get(key).is_some_and(Invite::is_closing)
         });
-        if !closed.is_empty() {
-            let keys = closed.iter().map(|key| *key.as_bytes()).collect();
-            actions.extend(in_chunks(keys, |kept| RecordAction::Revoke { key: *CLOSING, kept }));
+        let mark = |kept| RecordAction::Revoke { key: *CLOSING, kept };
+        let marked: Vec<_> = closed.iter().map(|key| *key.as_bytes()).chain(answered).collect();
+        if !marked.is_empty() {
+            actions.extend(in_chunks(marked, mark));
         }
+        actions.extend(requests_closure.then(|| mark(Vec::new())));
         Ok(actions)
+    }
+
+    /// Returns the hashes of the requests to close expired invitations that no operator has
+    /// answered.
+    fn open_requests(&self) -> impl Iterator<Item = RecordHash> {
+        self.0.state.closure_requests.difference(&self.0.state.contested).copied()
     }
 
     /// Returns the valid records of `operator`. They include invitations that this copy has dropped
@@ -121,11 +142,14 @@ impl Roster {
 
     /// Returns whether an operator has yet to close an invitation.
     pub(crate) fn has_closing(&self) -> bool {
-        self.revoked().contains(&*CLOSING) && self.invitations().values().any(Invite::is_closing)
+        self.revoked().contains(&*CLOSING)
+            && (self.open_requests().next().is_some()
+                || self.invitations().values().any(Invite::is_closing))
     }
 
-    /// Closes the invitations that are marked as closing, if `key` is an operator's identity. This
-    /// copy must be current. Returns whether it has changed.
+    /// Closes the invitations that are marked as closing or have expired, if a stale copy has asked
+    /// for that and `key` is an operator's identity. This copy must be current. Returns whether it
+    /// has changed.
     pub(crate) fn finish_closing(&mut self, key: &SecretKey, now: u64) -> bool {
         let change = RosterChange::Revoke { keys: Vec::new(), with_members: false };
         self.has_closing() && self.apply(&change, key, now).is_ok()

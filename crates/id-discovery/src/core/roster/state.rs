@@ -8,7 +8,7 @@ use std::{
 
 use id_proto::{
     iroh_base::{PublicKey, SecretKey},
-    roster::{RecordAction, SignedRecord},
+    roster::{RecordAction, RecordHash, SignedRecord},
 };
 
 use super::{
@@ -24,7 +24,9 @@ use super::{
 const MAX_EXCLUSIONS: usize = 4000;
 
 /// A marker key that is not the id of any node. In a `Revoke` record with this key, `kept` lists
-/// the invitations that an operator has yet to close. Earlier releases ignore that list.
+/// the invitations that an operator has yet to close. An empty list requests the closure of the
+/// expired invitations, and a list with the hash of such a request answers it. Releases up to 0.1.4
+/// ignore the list.
 pub(super) static CLOSING: LazyLock<PublicKey> = LazyLock::new(|| marker([]));
 
 /// An admitted node.
@@ -162,9 +164,11 @@ pub(super) struct State {
     pub(super) former: BTreeMap<PublicKey, Former>,
     pub(super) invitations: BTreeMap<PublicKey, Invite>,
     pub(super) revoked: BTreeSet<PublicKey>,
-    /// The keys that void revocations refer to, and the keys of unknown invitations that are marked
-    /// as closing.
+    /// The keys that void revocations refer to, the keys of unknown invitations that are marked as
+    /// closing, and the hashes of the answered `closure_requests`.
     pub(super) contested: BTreeSet<[u8; 32]>,
+    /// The requests to close the expired invitations.
+    pub(super) closure_requests: BTreeSet<RecordHash>,
     pub(super) disputed: BTreeMap<PublicKey, SignedRecord>,
     pub(super) names: ReservedNames,
     /// For each member that an operator has renamed or admitted again, the single-use invitation by
@@ -199,6 +203,7 @@ impl State {
             invitations: BTreeMap::new(),
             revoked: BTreeSet::new(),
             contested: BTreeSet::new(),
+            closure_requests: BTreeSet::new(),
             disputed: BTreeMap::new(),
             names: ReservedNames::default(),
             first_invitations: BTreeMap::new(),
@@ -274,6 +279,9 @@ impl State {
                 self.revoked.insert(*key);
                 if let Some(invite) = self.invitations.get_mut(key) {
                     invite.kept.get_or_insert_default().extend(kept);
+                }
+                if *key == *CLOSING && kept.is_empty() {
+                    self.closure_requests.insert(record.hash());
                 }
                 for closing in kept.iter().filter(|_| *key == *CLOSING) {
                     match self.invitations.get_mut(closing) {

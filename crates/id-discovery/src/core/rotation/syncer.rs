@@ -3,7 +3,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::{
+    Statement,
     iroh_base::{EndpointAddr, PublicKey},
+    limits::MAX_CLOCK_SKEW,
     roster::Summary,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
@@ -170,8 +172,15 @@ impl Syncer {
             let others = || roster.members(unix).filter(|(id, _)| **id != me);
             let is_missing = |id: &PublicKey| view.entry(id).is_none() && !view.is_excused(id);
             let permanent = others().filter(|(_, member)| member.expires.is_none());
+            // Entries outlast a jump of the clock, but only a member with the same time shows that
+            // this node can tell which invitations have expired.
+            let is_present = |id: &PublicKey| {
+                view.entry(id).map(|it| &it.announcement).is_some_and(|it| {
+                    it.timestamp_secs.abs_diff(unix) <= (it.lifetime() + MAX_CLOCK_SKEW).as_secs()
+                })
+            };
             Attendance {
-                n_present: others().filter(|(id, _)| view.entry(id).is_some()).count(),
+                n_present: others().filter(|(id, _)| is_present(id)).count(),
                 n_missing: permanent.filter(|(id, _)| is_missing(id)).count(),
                 misses_senior: roster
                     .operators()

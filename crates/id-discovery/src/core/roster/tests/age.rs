@@ -100,3 +100,26 @@ fn expiry_is_announced_until_the_members_have_moved_on() {
     roster.apply(&invite(51, Some("web"), Some(DAY)), &key(1), NOW + HOUR).unwrap();
     assert_eq!(joined(&roster, 51, 7, NOW + HOUR).unwrap().expiring(NOW + HOUR).count(), 0);
 }
+
+/// The invitation 50 by operator 3 is valid for an hour, and has the member 7.
+#[test]
+fn revocation_under_a_wrong_clock_closes_only_what_a_right_clock_would() {
+    let office = joined(&after(&office(), 3, &invite(50, None, Some(DAY))), 50, 7, NOW).unwrap();
+    // The first error makes the invitation expire, and the second drops its record.
+    for wrong in [NOW + 2 * HOUR, NOW + 3000 * u64::from(DAY)] {
+        for (target, now, state) in [
+            (4, NOW, InviteState::Open),
+            (4, NOW + 2 * HOUR, InviteState::Revoked),
+            (3, NOW, InviteState::Revoked),
+        ] {
+            let mut roster = office.clone();
+            roster.expire(wrong);
+            roster.apply_as(Currency::MayBeStale, &revoke(target), &key(1), wrong).unwrap();
+            roster.expire(now);
+            assert!(roster.finish_closing(&key(1), now) && !roster.has_closing());
+            assert_eq!(roster.invitations()[&id(50)].state(now), state, "{wrong} {target}");
+            assert!(roster.member(&id(7), now).is_some());
+            assert!(!roster.finish_closing(&key(1), NOW + 3 * HOUR), "the request is answered");
+        }
+    }
+}
