@@ -296,6 +296,12 @@ impl Announcer {
         self.schedule.want(now.mono);
     }
 
+    /// Lets the next statements overtake those of a stand-in, which may have run with this node's
+    /// key while the peers did not hear this node.
+    pub(super) fn overtake_stand_in(&mut self, now: Now) {
+        self.seq.follow_clock(now.mono);
+    }
+
     /// Schedules an announcement that refutes a suspicion.
     pub(super) fn refute(&mut self, now: Now) {
         self.schedule.refute(self.signer.timeout, now);

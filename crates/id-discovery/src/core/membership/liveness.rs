@@ -87,6 +87,7 @@ impl Membership {
             && self.announcer.needs_recall_response(tag, suspect_seq, now.mono)
         {
             self.check_signature(retraction, Provenance::Gossip(from), now)?;
+            self.announcer.overtake_stand_in(now);
             self.announcer.refute(now);
             return Ok(());
         }

@@ -3,6 +3,9 @@
 //! The first number of a run is the Unix time in milliseconds, and each further number is one
 //! higher. If the numbers kept following the clock, even an idle node would soon exhaust each
 //! reservation and have to write a new one.
+//!
+//! They do follow the clock for a minute after an isolation or a recall. Another machine may have
+//! run with this node's key meanwhile, and peers refuse all numbers up to its last one.
 
 use std::time::Duration;
 
@@ -27,22 +30,29 @@ pub(crate) fn floor_without_record(unix: Duration) -> u64 {
 pub(in crate::core::membership) struct Seq {
     pub(super) last: u64,
     reserved: u64,
-    /// The monotonic time of the first number.
-    started_at: Option<Duration>,
+    /// The monotonic time until which the numbers follow the clock; at first, that of the first
+    /// number.
+    follows_until: Option<Duration>,
 }
 
 impl Seq {
     /// Continues above `floor`, the highest number that an earlier run may have used.
     pub(in crate::core::membership) fn new(floor: u64) -> Self {
-        Self { last: floor, reserved: floor, started_at: None }
+        Self { last: floor, reserved: floor, follows_until: None }
     }
 
-    /// Returns the next number: the last one plus one, or the start of this run in Unix
-    /// milliseconds if that is higher. The start is derived from the current time, so it moves when
-    /// a wrong clock is corrected.
+    /// Follows the clock until it has passed the numbers of a restored copy of this node, which
+    /// begin at [`floor_without_record`].
+    pub(in crate::core::membership) fn follow_clock(&mut self, now: Duration) {
+        self.follows_until = Some(now + RESERVE_AHEAD + Duration::from_millis(MIN_RESERVATION));
+    }
+
+    /// Returns the next number: the last one plus one, or the time up to which the numbers follow
+    /// the clock, in Unix milliseconds, if that is higher. That time is derived from the current
+    /// one, so it moves when a wrong clock is corrected.
     pub(in crate::core::membership) fn next(&mut self, now: Now, out: &mut Outbox) -> u64 {
-        let uptime = now.mono.saturating_sub(*self.started_at.get_or_insert(now.mono));
-        let start = now.unix.saturating_sub(uptime);
+        let elapsed = now.mono.saturating_sub(*self.follows_until.get_or_insert(now.mono));
+        let start = now.unix.saturating_sub(elapsed);
         self.last = millis(start).max(self.last.saturating_add(1));
         if self.last > self.reserved {
             self.reserved =

@@ -221,6 +221,7 @@ impl Membership {
             let suspects: Vec<_> = self.suspicions.suspects().copied().collect();
             suspects.iter().for_each(|peer| self.acquit(peer, now));
             self.challenges.clear();
+            self.announcer.overtake_stand_in(now);
             self.begin_recovery(now.mono);
             if !self.presence.has_synced() {
                 self.syncs.want();

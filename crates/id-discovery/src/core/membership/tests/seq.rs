@@ -46,6 +46,23 @@ fn corrected_clock_moves_the_start_time() {
 }
 
 #[test]
+fn returning_node_overtakes_a_stand_in_and_then_counts_again() {
+    for ran_for in [1, 15, 3600] {
+        let mut original = Seq::new(0);
+        original.next_into(after(secs(0)), &mut Vec::new());
+        let (restored, returned) = (secs(500), secs(500 + ran_for));
+        let mut stand_in = Seq::new(floor_without_record(after(restored).unix));
+        stand_in.follow_clock(after(restored).mono);
+        stand_in.next_into(after(restored), &mut Vec::new());
+        let last = stand_in.next_into(after(returned), &mut Vec::new());
+        original.follow_clock(after(returned).mono);
+        let [early, late, later] =
+            [0, 61, 900].map(|it| original.next_into(after(returned + secs(it)), &mut Vec::new()));
+        assert!((early > last) == (ran_for > 61) && late > last && later == late + 1, "{ran_for}");
+    }
+}
+
+#[test]
 fn idle_node_reserves_three_times_a_day() {
     let (mut seq, mut effects) = (Seq::new(floor_without_record(after(secs(0)).unix)), Vec::new());
     for uptime in (0..86_400).step_by(30) {
