@@ -82,6 +82,8 @@ pub(super) struct Syncs {
     pub(super) digests: BTreeMap<NetworkTag, Digests>,
     /// Until when this node may list long-dead peers, after a pause or an isolation.
     pub(super) recovering_until: Duration,
+    /// When the last pause or isolation ended.
+    pub(super) resumed_at: Duration,
     pub(super) surge: Surge,
     /// Whether a sync is wanted from any source.
     is_wanted: bool,

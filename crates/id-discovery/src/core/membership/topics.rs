@@ -240,7 +240,7 @@ impl Membership {
         while self.topics.len() > plans.len() {
             self.drop_last_topic(now);
         }
-        self.await_lagging_peers(now.mono);
+        self.consult_neighbours(now.mono);
         if !is_same {
             self.presence.is_private = plans.iter().all(|it| it.network.is_private());
         }

@@ -106,6 +106,7 @@ impl Membership {
         // Challenge the peers that the source did not list, since it may have removed them.
         // Recently heard peers are exempt: the source has probably not learned of them yet.
         let recent = self.detector.timeout().step() * 5 * STAGE_STEPS;
+        let is_whole = self.syncs.is_wanted(&peer);
         let unlisted = self.syncs.ended(peer, end, now.mono);
         let unlisted = unlisted.iter().filter_map(|peer| self.table.get(peer));
         let unlisted = unlisted.filter(|it| it.tag() == tag);
@@ -131,7 +132,11 @@ impl Membership {
             }
             // This node dialled the peer, so the handshake verifies it.
             self.mark_verified(peer, now);
+            if let Some(digests) = self.syncs.digests.get_mut(&tag).filter(|_| is_whole) {
+                digests.on_read(&peer);
+            }
         }
+        self.consult_neighbours(now.mono);
     }
 
     /// Reports all entries again, since their dialable addresses may have changed.

@@ -52,6 +52,7 @@ impl Membership {
 
     fn begin_recovery(&mut self, now: Duration) {
         self.syncs.reset_timer(now);
+        self.syncs.resumed_at = now;
         self.syncs.recovering_until = now + self.detector.timeout().step() * RECOVERY_STEPS;
     }
 
@@ -75,8 +76,9 @@ impl Membership {
         let step = self.detector.timeout().step().mul_f64(self.detector.health().slowdown());
         let is_recovering = now < self.syncs.recovering_until;
         for topic in &self.topics {
+            let coverage = self.coverage_of(topic, now);
             let Some(digests) = self.syncs.digests.get_mut(&topic.tag) else { continue };
-            digests.is_recovering = is_recovering;
+            (digests.is_recovering, digests.coverage) = (is_recovering, coverage);
             // In the topic of a removed secret, digests go only to peers that have not moved to a
             // newer secret, since no other peer syncs there.
             let reads = |peer: &PublicKey| {
@@ -108,6 +110,7 @@ impl Membership {
                 self.challenges.on_change();
             }
             self.on_neighbour_table(digest.n_entries(), now);
+            self.consult_neighbours(now);
             // A neighbour that had no outage shows that this node's isolation may have been a mass
             // failure of its peers, after which it needed many dials to find a live one.
             if self.is_large() && self.syncs.is_recovering(&peer) == Some(false) {
@@ -221,6 +224,7 @@ impl Membership {
             let suspects: Vec<_> = self.suspicions.suspects().copied().collect();
             suspects.iter().for_each(|peer| self.acquit(peer, now));
             self.challenges.clear();
+            self.syncs.digests.values_mut().for_each(|it| it.forget_coverage());
             self.announcer.overtake_stand_in(now);
             self.begin_recovery(now.mono);
             if !self.presence.has_synced() {

@@ -72,6 +72,20 @@ pub(crate) struct TableStatus {
     digest: TableDigest,
     /// Whether the node was paused or isolated so recently that it may list long-dead peers.
     is_recovering: bool,
+    coverage: Coverage,
+}
+
+/// What it means that a peer is missing from a node's table in one topic. Append only.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Coverage {
+    /// The node may list the peer under another secret. Earlier releases send no coverage, which
+    /// reads as this.
+    #[default]
+    Partial,
+    /// The node has had a fault itself, or the network is public.
+    Unproven,
+    /// The peer is gone, as far as the node can reach.
+    Whole,
 }
 
 impl TableStatus {
@@ -85,6 +99,8 @@ pub(in crate::core::membership) struct Digests {
     own: TableDigest,
     /// Whether this node reports that it is recovering.
     pub(in crate::core::membership) is_recovering: bool,
+    /// The coverage that this node reports.
+    pub(in crate::core::membership) coverage: Coverage,
     /// Former values of `own`, and when each was replaced.
     recent: VecDeque<(TableDigest, Duration)>,
     links: BTreeMap<PublicKey, Link>,
@@ -97,6 +113,9 @@ struct Link {
     sent: Option<(TableStatus, Duration)>,
     theirs: Option<TableDigest>,
     is_recovering: bool,
+    /// The neighbour's coverage, and whether its table was read, since this node's last isolation.
+    coverage: Option<Coverage>,
+    was_read: bool,
     sync_at: Option<Duration>,
     /// The syncs since the digests last matched.
     n_syncs: u32,
@@ -131,7 +150,8 @@ impl Digests {
         step: Duration,
         now: Duration,
     ) -> Option<TableStatus> {
-        let own = TableStatus { digest: self.own, is_recovering: self.is_recovering };
+        let Self { own: digest, is_recovering, coverage, .. } = *self;
+        let own = TableStatus { digest, is_recovering, coverage };
         let link = self.links.entry(peer).or_default();
         let is_due = |(sent, at)| sent != own && (is_pinged || now >= at + step * PIGGYBACK_STEPS);
         link.sent.is_none_or(is_due).then(|| link.sent.insert((own, now)).0)
@@ -145,12 +165,13 @@ impl Digests {
         status: TableStatus,
         now: Duration,
     ) {
-        let TableStatus { digest: theirs, is_recovering } = status;
+        let TableStatus { digest: theirs, is_recovering, coverage } = status;
 
         let (link, n) = (self.links.entry(peer).or_default(), self.own.n_entries);
         let (shortest, in_flight) = (FailureTimeout::default().silence(), time_in_flight(n));
         link.sync_at.take_if(|_| link.theirs.is_none());
-        (link.theirs, link.is_recovering) = (Some(theirs), is_recovering);
+        (link.theirs, link.is_recovering, link.coverage) =
+            (Some(theirs), is_recovering, Some(coverage));
         if theirs == self.own
             || self.recent.iter().any(|it| it.0 == theirs && now < it.1 + in_flight)
         {
@@ -222,6 +243,31 @@ impl Digests {
     /// Returns whether the peer says that it is recovering, if it has sent a digest on this link.
     pub(in crate::core::membership) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
         self.links.get(peer).filter(|link| link.theirs.is_some()).map(|link| link.is_recovering)
+    }
+
+    /// Returns whether a neighbour may list peers that its table in this topic omits.
+    pub(in crate::core::membership) fn has_partial(&self) -> bool {
+        self.links.values().any(|link| link.coverage == Some(Coverage::Partial))
+    }
+
+    /// Returns the size of each neighbour's table that is whole, and that this node has read.
+    pub(in crate::core::membership) fn whole_tables(&self) -> impl Iterator<Item = usize> {
+        let is_whole = |link: &&Link| link.was_read && link.coverage == Some(Coverage::Whole);
+        self.links
+            .values()
+            .filter(is_whole)
+            .flat_map(|it| it.theirs)
+            .map(|it| it.n_entries as usize)
+    }
+
+    /// Records that all of a neighbour's table was read.
+    pub(in crate::core::membership) fn on_read(&mut self, peer: &PublicKey) {
+        self.links.get_mut(peer).into_iter().for_each(|link| link.was_read = true);
+    }
+
+    /// Forgets the neighbours' coverage, since they may have shared this node's isolation.
+    pub(in crate::core::membership) fn forget_coverage(&mut self) {
+        self.links.values_mut().for_each(|link| (link.coverage, link.was_read) = (None, false));
     }
 
     /// Ends the backoff, and syncs by `at` from the neighbours whose tables differ.

@@ -13,6 +13,7 @@ mod missed_leaves;
 mod newcomers;
 mod reunion;
 mod snapshot;
+mod witness;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -41,18 +41,7 @@ impl Membership {
                 self.presence.remember(peer, now.mono);
             }
         }
-        self.await_lagging_peers(now.mono);
         self.resume_run(self.presence.earlier.len(), now);
-    }
-
-    /// Prolongs the wait for the missing peers that were last seen under a removed secret.
-    pub(in crate::core::membership) fn await_lagging_peers(&mut self, now: Duration) {
-        let lags =
-            |peer: &_| self.presence.last_entry(peer).is_some_and(|it| !self.is_accepted(it.tag()));
-        let awaited = self.presence.reunion.deadlines().map(|(peer, _)| peer);
-        for peer in awaited.filter(lags).collect::<Vec<_>>() {
-            self.presence.reunion.on_lagging(&peer, now);
-        }
     }
 
     fn admitted(&self, mut known: Vec<KnownPeer>, now: Duration) -> Vec<GonePeer> {

@@ -75,6 +75,13 @@ impl MissedLeaves {
         self.n_recalls.remove(peer);
     }
 
+    /// Begins the recalls now, unless the network is large.
+    pub(super) fn hurry(&mut self, is_large: bool, now: Duration) {
+        if !is_large && !self.was_large && !self.wanted.is_empty() {
+            self.round_at = Some(now);
+        }
+    }
+
     fn on_recalled(&mut self, peer: PublicKey) {
         if self.wanted.remove(&peer) {
             *self.n_recalls.entry(peer).or_default() += 1;
