@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub use id_client::{Standing, StandingState};
-use id_proto::iroh_base::PublicKey;
+use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 
 use super::{
     Now, View,
@@ -71,6 +71,22 @@ impl Listing<'_> {
         self.standing().into_doubt(self.view.isolated).or_else(joining)
     }
 
+    /// Like [`Self::doubt`], for an answer that only the peers that `concerns` selects can change.
+    /// Once the node has a table, that answer does not depend on the other undecided peers.
+    pub(crate) fn doubt_about(
+        self,
+        concerns: impl Fn(&SignedAnnouncement) -> bool,
+    ) -> Option<Standing> {
+        let view = self.view;
+        let may_change = || {
+            let mut undecided = view.undecided(self.now.mono);
+            view.isolated
+                || self.pending_table().is_some()
+                || undecided.any(|it| view.last_announcement(it).is_none_or(&concerns))
+        };
+        self.doubt().filter(|it| !it.is_joining() || may_change())
+    }
+
     /// Returns whether the node is joining, and knows that it has peers. A new node that is only
     /// searching may well be the first of its network.
     pub(crate) fn is_filling(self) -> bool {
@@ -84,6 +100,12 @@ impl Listing<'_> {
 
     /// Describes the work that has yet to fill the table.
     fn pending_work(self) -> Option<&'static str> {
+        let awaits = self.channels.gossip && self.view.undecided(self.now.mono).next().is_some();
+        self.pending_table().or(awaits.then_some("searching for the peers that it knew"))
+    }
+
+    /// Describes the work that has yet to yield a neighbour's table.
+    fn pending_table(self) -> Option<&'static str> {
         let view = self.view;
         if self.channels.is_searching(view, self.now.mono) {
             Some("searching for peers")
@@ -91,8 +113,6 @@ impl Listing<'_> {
             Some("fetching the table after an isolation")
         } else if view.is_fetching_first_table() {
             Some("fetching the table")
-        } else if self.channels.gossip && view.awaits_reunion(self.now.mono) {
-            Some("searching for the peers that it knew")
         } else {
             None
         }

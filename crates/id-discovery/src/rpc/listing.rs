@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    ErrorCode, IdRange, ListPeersRequest, NetworkTag, RpcResponse, iroh_base::PublicKey,
+    ErrorCode, IdRange, ListPeersRequest, NetworkTag, RpcResponse, SignedAnnouncement,
+    iroh_base::PublicKey,
 };
 use irpc::channel::{SendError, mpsc};
 use tokio::time::{Instant, timeout};
@@ -49,14 +50,45 @@ impl Responder {
         self.judge(view, |it| it.doubt())
     }
 
+    /// Like [`Self::doubt`], for an answer that only the peers that `concerns` selects can change.
+    /// It gets the last announcement of each peer that the node still awaits.
+    #[doc(hidden)]
+    pub fn doubt_about(
+        &self,
+        view: &View,
+        concerns: impl Fn(&SignedAnnouncement) -> bool,
+    ) -> Option<Standing> {
+        self.judge(view, |it| it.doubt_about(concerns))
+    }
+
+    /// Returns whether such an answer has to wait, because the table is filling.
+    #[doc(hidden)]
+    pub fn awaits(&self, view: &View, concerns: impl Fn(&SignedAnnouncement) -> bool) -> bool {
+        self.judge(view, |it| it.is_filling() && it.doubt_about(concerns).is_some())
+    }
+
+    /// Waits for at most `time` while such an answer has to wait. Returns whether it is ready.
+    #[doc(hidden)]
+    pub async fn is_ready_within(
+        &self,
+        time: Duration,
+        concerns: impl Fn(&SignedAnnouncement) -> bool,
+    ) -> bool {
+        self.filled(time, |view| self.awaits(view, &concerns)).await.is_ok()
+    }
+
     /// Waits briefly while the table is filling. Returns the table as `Ok`, or as `Err` if it is
     /// still filling.
     pub async fn filled_table(&self) -> Result<Arc<View>, Arc<View>> {
-        self.filled(|view| self.judge(view, |it| it.is_filling())).await
+        self.filled(FILL_TIMEOUT, |view| self.judge(view, |it| it.is_filling())).await
     }
 
-    async fn filled(&self, is_filling: impl Fn(&View) -> bool) -> Result<Arc<View>, Arc<View>> {
-        let (mut views, deadline) = (self.view.clone(), Instant::now() + FILL_TIMEOUT);
+    async fn filled(
+        &self,
+        time: Duration,
+        is_filling: impl Fn(&View) -> bool,
+    ) -> Result<Arc<View>, Arc<View>> {
+        let (mut views, deadline) = (self.view.clone(), Instant::now() + time);
         let mut is_running = true;
         loop {
             let view = views.borrow_and_update().clone();
@@ -115,7 +147,7 @@ impl Responder {
             return send_items(&pages, Ok(items)).await;
         }
         send_partial(&pages, items).await?;
-        let filled = self.filled(is_filling).await;
+        let filled = self.filled(FILL_TIMEOUT, is_filling).await;
         let (Ok(later) | Err(later)) = &filled;
         let Some(later) = table_of(later) else { return pages.send(not_a_member()).await };
         let rest = arrivals(&view, &later, self.clock.now().mono)

@@ -9,7 +9,7 @@ mod listener;
 mod probe;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -45,6 +45,8 @@ const MAX_CHECKS: usize = 16;
 /// How long a request waits for the checks of new and changed peers. Origin: a LAN takes
 /// milliseconds; later results reach Prometheus with its next request.
 const CHECK_WAIT: Duration = Duration::from_secs(2);
+/// How long a request waits for the node's first table. Origin: a join takes a few round trips.
+const TABLE_WAIT: Duration = Duration::from_secs(3);
 
 /// A target group in Prometheus' format.
 #[derive(Debug, Serialize)]
@@ -151,8 +153,8 @@ pub(super) async fn targets(State(node): State<Arc<ServerState>>) -> Response {
         return (StatusCode::FORBIDDEN, why).into_response();
     }
     // Respond with an error instead of a partial list, because Prometheus then keeps its previous
-    // targets.
-    if node.responder().filled_table().await.is_err() {
+    // targets. The list has the missing peers too, so it need not wait for any of them.
+    if !node.responder().is_ready_within(TABLE_WAIT, |_| false).await {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node's table is still filling\n")
             .into_response();
     }
@@ -170,9 +172,11 @@ fn peers(view: &View, now: Duration) -> Vec<(SignedAnnouncement, PeerState)> {
     // second time series.
     let live = view.visible().map(|entry| &entry.announcement).chain([&view.own]);
     let live = live.map(|it| (it.clone(), PeerState::Here));
-    let missing = stated(view, now)
-        .filter(|it| it.state.is_missing())
-        .map(|it| (it.entry.announcement, it.state));
+    let undecided: BTreeSet<_> = view.undecided(now).collect();
+    let missing = stated(view, now).filter(|it| it.state.is_missing()).map(|it| {
+        let is_undecided = undecided.contains(&it.entry.announcement.node_id);
+        (it.entry.announcement, if is_undecided { PeerState::OutOfReach } else { it.state })
+    });
     let awaited = view.awaited().map(|it| (it.clone(), PeerState::OutOfReach));
     live.chain(missing).chain(awaited).collect()
 }

@@ -7,21 +7,24 @@ pub mod zone;
 use std::{
     io,
     net::{IpAddr, SocketAddr},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use futures::future::join_all;
-use id_proto::{iroh_base::PublicKey, services::wire::Refusal};
+use id_client::StandingState;
+use id_proto::{
+    SignedAnnouncement,
+    iroh_base::PublicKey,
+    services::{Offer, wire::Refusal},
+};
 use rand::seq::SliceRandom;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    sync::Semaphore,
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use self::{
@@ -29,7 +32,9 @@ use self::{
     socket::{Route, Socket},
     zone::{Found, Host, Query, Subject, Zone},
 };
-use super::{Shared, directory::Directory, forward::ACCEPT_DELAY};
+use super::{
+    JOIN_POLL, Shared, access::is_same, directory::Directory, forward::ACCEPT_DELAY, lock,
+};
 
 /// Maximum length of a query, and of a UDP response to another machine. Origin: DNS Flag Day 2020.
 const MAX_DATAGRAM_LEN: usize = 1232;
@@ -39,8 +44,11 @@ const MAX_LOOPBACK_LEN: usize = 8192;
 /// Maximum number of instances in a response, chosen at random. Origin: their records fit into 64 KiB.
 const MAX_HOSTS: usize = 128;
 /// Maximum number of UDP queries in progress. Origin: a guess. A query waits only while a new
-/// address is being verified.
+/// address is being verified, or the node is joining.
 const MAX_QUERIES: usize = 256;
+/// Maximum number of queries that wait for the node's table. Origin: they must leave room for the
+/// queries that can be answered.
+const MAX_HELD: usize = MAX_QUERIES / 2;
 /// Maximum number of TCP connections. Origin: a guess; dnsmasq's is 20.
 const MAX_CLIENTS: usize = 64;
 /// Timeout for a query and its response over TCP. Origin: "on the order of seconds", RFC 7766.
@@ -66,8 +74,9 @@ pub(super) struct Server {
     sockets: Sockets,
     zone: Zone,
     addresses: Addresses,
-    /// Whether the node's peer list was possibly incomplete at the last query.
-    was_list_incomplete: AtomicBool,
+    held: Semaphore,
+    /// The node's standing at the last query, if its peer list was possibly incomplete.
+    last_doubt: Mutex<Option<StandingState>>,
 }
 
 impl Server {
@@ -79,7 +88,8 @@ impl Server {
             shared,
             sockets,
             zone,
-            was_list_incomplete: AtomicBool::new(false),
+            held: Semaphore::new(MAX_HELD),
+            last_doubt: Mutex::default(),
         }
     }
 
@@ -133,29 +143,59 @@ impl Server {
     ) -> Option<Vec<u8>> {
         let query = self.zone.parse(query)?;
         let found = match query.subject() {
-            Some(subject) => self.find_or_servfail(&query, subject, client).await,
+            Some(subject) => match self.directory_for(subject).await {
+                Some(directory) => self.find_or_servfail(directory, &query, subject, client).await,
+                // A proxy keeps its backends while it gets no response, but drops them on SERVFAIL.
+                None if udp.is_some() && matches!(subject, Subject::Service(..)) => return None,
+                None => Found::NotReady,
+            },
             None => Found::Nothing,
         };
         query.respond(&found, udp)
     }
 
+    /// Waits while the node is joining, and a peer that it awaits could change the answer. Returns
+    /// `None` if that takes too long.
+    async fn directory_for(&self, subject: &Subject) -> Option<Directory> {
+        let (deadline, mut slot) = (Instant::now() + LONG_WAIT, None);
+        loop {
+            let directory = self.shared.directory();
+            let is_listed = matches!(subject, Subject::Member(it) if directory.member(it).is_ok());
+            let responder = self.shared.reader.responder();
+            if is_listed || !responder.awaits(&directory.view, |it| concerns(subject, it)) {
+                return Some(directory);
+            }
+            slot = slot.or_else(|| self.held.try_acquire().ok());
+            if slot.is_none() || Instant::now() >= deadline {
+                return None;
+            }
+            sleep(JOIN_POLL).await;
+        }
+    }
+
     /// Looks up `subject`. While the node's peer list may be incomplete, a negative or empty result
-    /// becomes SERVFAIL, so that resolvers try their next server. While the node is joining, every
-    /// result does.
+    /// becomes SERVFAIL, so that resolvers try their next server.
     async fn find_or_servfail(
         &self,
+        directory: Directory,
         query: &Query<'_>,
         subject: &Subject,
         client: SocketAddr,
     ) -> Found {
-        let directory = self.shared.directory();
-        let doubt = self.shared.reader.responder().doubt(&directory.view);
-        // Discard the probe results once the list is complete again. Probes that failed while this
+        let responder = self.shared.reader.responder();
+        let doubt = responder.doubt(&directory.view).map(|it| it.state);
+        // Discard the probe results when a doubt ends or changes. Probes that failed while this
         // node was isolated say nothing about the members.
-        if self.was_list_incomplete.swap(doubt.is_some(), Ordering::Relaxed) && doubt.is_none() {
+        let before = std::mem::replace(&mut *lock(&self.last_doubt), doubt);
+        if before.is_some() && before != doubt {
             self.addresses.clear();
         }
-        if doubt.as_ref().is_some_and(|it| it.is_joining()) {
+        // A new node may be searching without knowing of any peer, and its queries do not wait.
+        let may_lack_instances = || {
+            let doubt = responder.doubt_about(&directory.view, |it| concerns(subject, it));
+            doubt.is_some_and(|it| it.is_joining())
+        };
+        if matches!(subject, Subject::Service(..)) && may_lack_instances() {
             return Found::NotReady;
         }
         let found = self.find(directory, query, subject, client).await;
@@ -200,6 +240,18 @@ impl Server {
             return Found::Hosts(hosts.collect());
         }
         Found::NotReady
+    }
+}
+
+/// Returns whether a missing peer, which last announced `peer`, may belong to `subject`.
+fn concerns(subject: &Subject, peer: &SignedAnnouncement) -> bool {
+    match subject {
+        Subject::Member(name) => {
+            is_same(peer.name.as_deref(), name) || name.parse().ok() == Some(peer.node_id)
+        }
+        Subject::Service(service, _) => {
+            peer.missing_tags().is_some() || Offer::find(service, |key| peer.tag(key)).is_some()
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use id_proto::{
-    PeerState,
+    PeerState, SignedAnnouncement,
     iroh_base::{PublicKey, TransportAddr},
     services::{
         Offer, ServiceName,
@@ -38,6 +38,9 @@ use super::{
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of programs that have not sent their request yet. Origin: a guess.
 const MAX_PENDING: usize = 512;
+/// How long a listing waits for the missing hosts of services. Origin: `id-cli peers` waits as long
+/// by default, and a node usually gives up on a missing peer after 10 s.
+const LIST_WAIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(super) struct Handler {
@@ -165,10 +168,13 @@ impl Handler {
         // An incomplete list is still sent, and followed by the reason.
         let _ = self.await_table().await;
         let responder = self.shared.reader.responder();
-        let _ = responder.filled_table().await;
+        let is_host = |it: &SignedAnnouncement| {
+            it.missing_tags().is_some() || !Offer::all(&it.tags()).is_empty()
+        };
+        responder.is_ready_within(LIST_WAIT, is_host).await;
         let directory = self.shared.directory();
-        let (instances, doubt) =
-            (Vec::from_iter(directory.instances()), responder.doubt(&directory.view));
+        let instances = Vec::from_iter(directory.instances());
+        let doubt = responder.doubt_about(&directory.view, is_host);
         let mut errors = self.shared.registry.borrow().errors();
         for (instance, host) in instances {
             let reason = match host {

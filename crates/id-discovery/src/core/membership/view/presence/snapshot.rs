@@ -100,12 +100,20 @@ impl View {
         !self.isolated && !self.neighbours.is_empty() && !self.knowledge.presence.has_ever_synced
     }
 
-    /// Returns whether a peer has been missing since a restart or an isolation, and may still
+    /// Returns the peers that have been missing since a restart or an isolation, and may still
     /// appear. A node that hears no peer waits only just after its start; later it is reported as
     /// isolated instead.
-    pub(crate) fn awaits_reunion(&self, now: Duration) -> bool {
-        (now < REUNION_TIME || !self.isolated && !self.entries.is_empty())
-            && self.knowledge.presence.reunion.iter().any(|(_, until)| now < *until)
+    #[doc(hidden)]
+    pub fn undecided(&self, now: Duration) -> impl Iterator<Item = &PublicKey> {
+        let waits = now < REUNION_TIME || !self.isolated && !self.entries.is_empty();
+        let awaited = self.knowledge.presence.reunion.iter();
+        awaited.filter(move |(_, until)| waits && now < *until).map(|(peer, _)| peer)
+    }
+
+    /// Returns the last announcement of a gone peer, or of a peer of an earlier run.
+    pub(crate) fn last_announcement(&self, peer: &PublicKey) -> Option<&SignedAnnouncement> {
+        let known = self.absent(peer).or_else(|| self.knowledge.presence.earlier.get(peer));
+        known.map(|it| &it.entry.announcement)
     }
 
     /// Returns the peers of an earlier run that have neither appeared nor been found missing.
