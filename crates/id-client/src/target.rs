@@ -135,7 +135,8 @@ impl Target {
     /// that of an isolated or revoked node does. Fails with [`FailKind::Busy`] if an endpoint keeps
     /// calling more than once a second.
     pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<SignedAnnouncement>, AskError> {
-        let Table { peers, verdict, .. } = self.table(endpoint, Scope::Present).await?;
+        let Table { peers, verdict, n_omitted, .. } = self.table(endpoint, Scope::Present).await?;
+        crate::verdict::warn_of_omitted(n_omitted);
         match verdict {
             Verdict::Complete => Ok(peers),
             Verdict::Truncated(error) => Err(error),
@@ -153,8 +154,7 @@ impl Target {
     /// Fails if no node responds, and with [`FailKind::NotMember`] if the nodes are in another network or
     /// have changed their secret.
     pub async fn list(&self, endpoint: &Endpoint) -> Result<PeerList, AskError> {
-        let Table { peers, states, verdict } = self.table(endpoint, Scope::WithGone).await?;
-        Ok(PeerList::new(peers, states, verdict))
+        self.table(endpoint, Scope::WithGone).await.map(PeerList::new)
     }
 
     /// Crawls the network from the node. [`Crawler`] has more options, and reports progress.

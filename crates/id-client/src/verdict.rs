@@ -34,7 +34,8 @@ const MAX_CHECKED_SEEDS: usize = 8;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// The list has every peer that is up and reachable from the node.
+    /// The list has every peer that is up and reachable from the node, except the members that
+    /// [lack the client's secret](crate::PeerList::n_omitted).
     Complete,
     /// The node is joining or isolated, or has lost its membership.
     Doubtful(Standing),
@@ -73,6 +74,20 @@ impl Verdict {
         seeds: &[EndpointAddr],
         first: Option<&StartNode>,
     ) -> Self {
+        let (verdict, n_omitted) = Self::of_crawl_with_omitted(report, client, seeds, first).await;
+        warn_of_omitted(n_omitted);
+        verdict
+    }
+
+    /// Like [`Self::of_crawl`]. Also returns the number of members that a complete list omits,
+    /// because they lack the client's secret.
+    #[doc(hidden)]
+    pub async fn of_crawl_with_omitted(
+        report: &CrawlReport,
+        client: &Client,
+        seeds: &[EndpointAddr],
+        first: Option<&StartNode>,
+    ) -> (Self, u64) {
         let crawled = seeds.iter().enumerate().filter_map(|(rank, seed)| {
             let at = report.peers.binary_search_by_key(&seed.id, |it| it.node_id).ok()?;
             let peer = &report.peers[at];
@@ -84,15 +99,15 @@ impl Verdict {
             (rank, Self::of_seed(report, (seed, peer), client, first.filter(|_| rank == 0)).await)
         });
         let (mut judged, mut others) = (judged.collect::<FuturesUnordered<_>>(), Vec::new());
-        while let Some((rank, verdict)) = judged.next().await {
+        while let Some((rank, Reading { verdict, n_omitted, .. })) = judged.next().await {
             if verdict.is_complete() {
-                return verdict;
+                return (verdict, n_omitted);
             }
             others.push((rank, verdict));
         }
         let verdict = others.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, it)| it);
         let unasked = || AskError::new(FailKind::Timeout, "no start node was queried");
-        verdict.unwrap_or_else(|| Self::Failed(report.failure().unwrap_or_else(unasked)))
+        (verdict.unwrap_or_else(|| Self::Failed(report.failure().unwrap_or_else(unasked))), 0)
     }
 
     async fn of_seed(
@@ -100,11 +115,11 @@ impl Verdict {
         (seed, peer): (&EndpointAddr, &CrawledPeer),
         client: &Client,
         before: Option<&StartNode>,
-    ) -> Self {
+    ) -> Reading {
         let known = before.map(StartNode::verdict);
         if let PeerStatus::Failed { kind, message } = &peer.status {
             let doubt = known.filter(|it| it.standing().is_some());
-            return doubt.unwrap_or_else(|| Self::of_partial(AskError::new(*kind, message)));
+            return doubt.unwrap_or_else(|| Self::of_partial(AskError::new(*kind, message))).into();
         }
         let is_out_of_time =
             matches!(report.stopped_by, Some(StopReason::Timeout | StopReason::Interrupted));
@@ -114,20 +129,23 @@ impl Verdict {
         // accepted if the node reported a complete table just before the crawl, and the list has at
         // least as many peers as that table had.
         let covers_complete_table = before.zip(peer.told).is_some_and(|(node, told)| {
-            node.verdict.is_complete() && told.n_peers >= node.table_size
+            node.reading.verdict.is_complete() && told.n_peers >= node.reading.table_size
         });
-        let verdict = match before {
-            Some(node) if is_out_of_time => node.verdict(),
-            Some(node) if node.session().is_some() || is_cached => node.confirm().await,
+        let reading = match before {
+            Some(node) if is_out_of_time => node.reading.clone(),
+            Some(node) if node.session().is_some() || is_cached => node.read_again().await,
             _ if is_out_of_time => {
-                Self::Failed(AskError::new(FailKind::Timeout, "the crawl was stopped"))
+                Self::Failed(AskError::new(FailKind::Timeout, "the crawl was stopped")).into()
             }
-            _ => StartNode::query(client, seed.clone()).await.verdict(),
+            _ => StartNode::query(client, seed.clone()).await.reading,
         };
-        match verdict {
-            Self::Failed(_) if is_cached || covers_complete_table => Self::Complete,
-            Self::Failed(error) => Self::Truncated(error),
-            verdict => verdict,
+        match reading.verdict {
+            Self::Failed(_) if is_cached || covers_complete_table => {
+                let n_omitted = before.map_or(0, |it| it.reading.n_omitted);
+                Reading { n_omitted, ..Self::Complete.into() }
+            }
+            Self::Failed(error) => Self::Truncated(error).into(),
+            _ => reading,
         }
     }
 
@@ -139,35 +157,65 @@ impl Verdict {
             _ => Self::Truncated(error),
         }
     }
+}
 
-    /// Returns the verdict on the list that a client in `network` would get from a node with this
-    /// `status`.
-    fn of_status(status: StatusReport, network: &Network) -> Self {
+/// What a node's status says about the list that a client would get.
+#[derive(Debug, Clone)]
+pub(crate) struct Reading {
+    pub(crate) verdict: Verdict,
+    /// The number of peers in the table.
+    table_size: u64,
+    /// The number of members that a complete list omits, because they lack the client's secret.
+    pub(crate) n_omitted: u64,
+}
+
+impl From<Verdict> for Reading {
+    fn from(verdict: Verdict) -> Self {
+        Self { verdict, table_size: 0, n_omitted: 0 }
+    }
+}
+
+impl Reading {
+    /// Reads the `status` of a node for a client in `network`.
+    fn of(status: StatusReport, network: &Network) -> Self {
         let count =
             |name: &str| status.counters.iter().find(|it| it.0 == name).map_or(0, |it| it.1);
+        if count("secret_removed") > 0 {
+            let error = AskError::new(FailKind::NotMember, "the network has replaced this secret");
+            return Verdict::Failed(error).into();
+        }
         // A client that knows former secrets sends `ListAllPeers`, which either includes the peers
         // under removed secrets or ends in `Busy`. While such peers exist, the node sets `joining`
         // for the callers of `ListPeers`, so this client must ignore that counter.
-        let n_included =
-            if network.former().is_empty() { 0 } else { count("under_removed_secrets") };
+        let n_lagging = count("under_removed_secrets");
+        let n_included = if network.former().is_empty() { 0 } else { n_lagging };
         let is_joining = n_included == 0 && count("joining") > 0;
-        // Peers under other secrets are missing only if the client accepts no other secret.
-        // Otherwise its listing merges the tables of all accepted secrets.
-        let omits_peers =
-            network.accepted().is_empty() && count("under_other_secrets") > n_included;
-        let pending = match (is_joining, omits_peers) {
-            (true, _) if count("under_removed_secrets") > 0 => {
-                Some("the network is changing its secret")
-            }
+        // Peers under other accepted secrets are missing only if the client accepts no other
+        // secret. Otherwise its listing merges the tables of all accepted secrets.
+        let n_elsewhere =
+            if network.accepted().is_empty() { count("under_other_secrets") } else { n_lagging };
+        let n_omitted = n_elsewhere.saturating_sub(n_included);
+        // Releases up to 0.1.5 do not report whether these peers are still arriving.
+        let pending = match (is_joining, n_omitted > 0 && count("secrets_settled") == 0) {
+            (true, _) if n_lagging > 0 => Some("the network is changing its secret"),
             (true, _) => Some("searching for peers"),
             (_, true) => Some("some of its peers use another secret"),
             _ => None,
         };
-        match (Standing::doubt_in(status), pending) {
-            (Some(it), Some(_)) if it.is_joining() || it.state.is_out() => Self::Doubtful(it),
-            (_, Some(cause)) => Self::Doubtful(StandingState::Joining.because(cause)),
-            (doubt, None) => doubt.map_or(Self::Complete, Self::Doubtful),
-        }
+        let table_size = status.table_size;
+        let verdict = match (Standing::doubt_in(status), pending) {
+            (Some(it), Some(_)) if it.is_joining() || it.state.is_out() => Verdict::Doubtful(it),
+            (_, Some(cause)) => Verdict::Doubtful(StandingState::Joining.because(cause)),
+            (doubt, None) => doubt.map_or(Verdict::Complete, Verdict::Doubtful),
+        };
+        Self { n_omitted: if verdict.is_complete() { n_omitted } else { 0 }, verdict, table_size }
+    }
+}
+
+/// Logs the number of members that a complete list omits, if any.
+pub(crate) fn warn_of_omitted(n_omitted: u64) {
+    if n_omitted > 0 {
+        tracing::warn!(n_omitted, "the list omits members that lack this client's secret");
     }
 }
 
@@ -230,19 +278,17 @@ impl SecretSwitch {
 pub struct StartNode {
     client: Client,
     session: Option<Session>,
-    verdict: Verdict,
-    /// The number of peers in the table at the time of the verdict.
-    table_size: u64,
+    reading: Reading,
 }
 
 impl StartNode {
     /// Connects to `node`, and requests its standing. An error is stored in the verdict.
     pub async fn query(client: &Client, node: EndpointAddr) -> Self {
-        let ((verdict, table_size), session) = match client.connect(node).await {
+        let (reading, session) = match client.connect(node).await {
             Ok(session) => (request_verdict(client, &session).await, Some(session)),
-            Err(error) => ((Verdict::Failed(error), 0), None),
+            Err(error) => (Verdict::Failed(error).into(), None),
         };
-        Self { client: client.clone(), session, verdict, table_size }
+        Self { client: client.clone(), session, reading }
     }
 
     /// Like [`Self::query`], but with a short timeout, so that an unreachable node uses up only a
@@ -255,67 +301,73 @@ impl StartNode {
     pub async fn await_table(&mut self, time: Duration) {
         let deadline = clock::deadline(time);
         while let Some(session) = &self.session
-            && self.verdict.is_joining()
+            && self.reading.verdict.is_joining()
             && Instant::now() < deadline
         {
             sleep(POLL_INTERVAL).await;
             match request_verdict(&self.client, session).await {
                 // Keep waiting after a timeout: a node is at its busiest while it fills its table.
-                (Verdict::Failed(error), _) if error.kind == FailKind::Timeout => {}
-                judged => (self.verdict, self.table_size) = judged,
+                Reading { verdict: Verdict::Failed(it), .. } if it.kind == FailKind::Timeout => {}
+                reading => self.reading = reading,
             }
         }
     }
 
     /// Returns the verdict at the time of the last request.
     pub fn verdict(&self) -> Verdict {
-        self.verdict.clone()
+        self.reading.verdict.clone()
+    }
+
+    /// Returns the number of members that lack the client's secret, if the verdict is complete.
+    #[doc(hidden)]
+    pub fn n_omitted(&self) -> u64 {
+        self.reading.n_omitted
     }
 
     /// Returns the connection, unless the last request has failed.
     pub fn session(&self) -> Option<&Session> {
-        self.session.as_ref().filter(|_| !matches!(self.verdict, Verdict::Failed(_)))
+        self.session.as_ref().filter(|_| !matches!(self.reading.verdict, Verdict::Failed(_)))
     }
 
     /// Requests the node's status again, and returns the verdict on a list that was read since the
     /// previous request. If this request fails, the list is unreliable: the node may have served it
     /// while it was leaving the network of the client's secret.
     pub async fn confirm(&self) -> Verdict {
-        let Some(session) = self.session().filter(|_| self.verdict.is_complete()) else {
-            return self.verdict();
+        self.read_again().await.verdict
+    }
+
+    async fn read_again(&self) -> Reading {
+        let Some(session) = self.session().filter(|_| self.reading.verdict.is_complete()) else {
+            return self.reading.clone();
         };
-        request_verdict(&self.client, session).await.0
+        request_verdict(&self.client, session).await
     }
 
     /// Returns the verified announcements of the node and its peers, and the verdict on them.
-    pub(crate) async fn list(&self) -> (Vec<SignedAnnouncement>, Verdict) {
+    pub(crate) async fn list(&self) -> (Vec<SignedAnnouncement>, Reading) {
         let mut peers = Vec::new();
-        let Some(session) = self.session() else { return (peers, self.verdict()) };
+        let Some(session) = self.session() else { return (peers, self.reading.clone()) };
         let mut entries = pin!(self.client.list_peers_over(session, MAX_ENTRIES));
         while let Some(entry) = entries.next().await {
             match entry {
                 Ok(entry) => peers.push(entry.announcement),
-                Err(error) if peers.is_empty() => return (peers, Verdict::Failed(error)),
-                Err(error) => return (peers, Verdict::of_partial(error)),
+                Err(error) if peers.is_empty() => return (peers, Verdict::Failed(error).into()),
+                Err(error) => return (peers, Verdict::of_partial(error).into()),
             }
         }
-        match self.confirm().await {
-            Verdict::Failed(error) => (peers, Verdict::Truncated(error)),
-            verdict => (peers, verdict),
+        match self.read_again().await {
+            Reading { verdict: Verdict::Failed(it), .. } => (peers, Verdict::Truncated(it).into()),
+            reading => (peers, reading),
         }
     }
 }
 
-/// Returns the verdict on the node's table, and the size of that table.
-async fn request_verdict(client: &Client, session: &Session) -> (Verdict, u64) {
+async fn request_verdict(client: &Client, session: &Session) -> Reading {
     match session.status().await {
-        Ok(status) => {
-            let table_size = status.table_size;
-            (Verdict::of_status(status, client.network()), table_size)
-        }
+        Ok(status) => Reading::of(status, client.network()),
         // Another implementation may serve only its table.
-        Err(error) if error.kind == FailKind::Unsupported => (Verdict::Complete, 0),
-        Err(error) => (Verdict::Failed(error), 0),
+        Err(error) if error.kind == FailKind::Unsupported => Verdict::Complete.into(),
+        Err(error) => Verdict::Failed(error).into(),
     }
 }
 
@@ -326,18 +378,47 @@ mod tests {
     const SEARCHING: &str = "searching for peers";
     const OTHER_SECRET: &str = "some of its peers use another secret";
 
-    /// Returns the cause of the doubt about a node in `state`, with these counters.
-    fn doubt(network: &Network, state: StandingState, counts: [u64; 3]) -> Option<String> {
-        let names = ["joining", "under_other_secrets", "under_removed_secrets"];
+    /// Reads the status of a node in `state`, with the first counters of `names`.
+    fn read(network: &Network, state: StandingState, counts: &[u64]) -> Reading {
+        let names = [
+            "joining",
+            "under_other_secrets",
+            "under_removed_secrets",
+            "secrets_settled",
+            "secret_removed",
+        ];
         let status = StatusReport {
             uptime_secs: 1,
             table_size: 5,
             neighbours: vec![],
             isolated: false,
             channels: state.because("its standing").into_channels().collect(),
-            counters: names.map(str::to_owned).into_iter().zip(counts).collect(),
+            counters: names.map(str::to_owned).into_iter().zip(counts.iter().copied()).collect(),
         };
-        Verdict::of_status(status, network).standing().map(|it| it.cause.to_string())
+        Reading::of(status, network)
+    }
+
+    fn doubt(network: &Network, state: StandingState, counts: [u64; 3]) -> Option<String> {
+        read(network, state, &counts).verdict.standing().map(|it| it.cause.to_string())
+    }
+
+    #[test]
+    fn omitted_members_are_counted_once_the_secrets_have_settled() {
+        let network = |secret| Network::derive("topic", secret).unwrap();
+        let plain = network("new");
+        let informed = network("new").formerly([network("old").tag()]);
+        let merging = network("new").accepting(network("next"));
+        for (network, counts, expected) in [
+            (&plain, [0, 3, 2, 1, 0], Some(3)),
+            (&informed, [0, 3, 2, 1, 0], Some(1)),
+            (&merging, [0, 3, 2, 1, 0], Some(2)),
+            (&plain, [0, 1, 0, 0, 0], None),
+            (&plain, [1, 0, 0, 1, 1], None),
+        ] {
+            let Reading { verdict, n_omitted, .. } = read(network, StandingState::Member, &counts);
+            assert_eq!(verdict.is_complete().then_some(n_omitted), expected, "{counts:?}");
+            assert!(counts[4] == 0 || !verdict.is_joining(), "waiting cannot help");
+        }
     }
 
     #[test]

@@ -3,12 +3,13 @@
 use std::{collections::BTreeMap, fmt::Display, net::SocketAddr, time::Duration};
 
 use id_proto::{
-    PeerState, SignedAnnouncement, StatedPeer,
+    PeerState, SignedAnnouncement,
     iroh_base::{PublicKey, RelayUrl},
     services::{Offer, is_offer_tag},
 };
 use serde::{Serialize, Serializer};
 
+use super::table::Table;
 use crate::Verdict;
 
 /// The result of [`Target::list`](crate::Target::list).
@@ -21,6 +22,9 @@ pub struct PeerList {
     pub gone: Vec<PeerInfo>,
     /// Whether the list is complete, or why not.
     pub verdict: Verdict,
+    /// The number of members that a complete list omits, because they have not followed a change of
+    /// the secret. A client that has only the current secret cannot verify them.
+    pub n_omitted: u64,
 }
 
 /// A peer, as one node knows it.
@@ -63,11 +67,7 @@ pub struct PeerInfo {
 impl PeerList {
     /// Combines a node's table with its peer states. If the two disagree, the table decides which
     /// peers are present, because `verdict` applies to the table.
-    pub(super) fn new(
-        table: Vec<SignedAnnouncement>,
-        states: Vec<StatedPeer<SignedAnnouncement>>,
-        verdict: Verdict,
-    ) -> Self {
+    pub(super) fn new(Table { peers: table, states, verdict, n_omitted }: Table) -> Self {
         let mut states: BTreeMap<_, _> =
             states.into_iter().map(|it| (it.entry.announcement.node_id, it)).collect();
         let present = table.into_iter().map(|peer| {
@@ -83,7 +83,7 @@ impl PeerList {
         peers.sort_by_key(|it| it.node_id);
         let gone = states.into_values().filter(|it| !it.state.is_present());
         let gone = gone.map(|it| PeerInfo::new(it.entry.announcement, it.state, Some(it.gone_for)));
-        Self { peers, gone: gone.collect(), verdict }
+        Self { peers, gone: gone.collect(), verdict, n_omitted }
     }
 }
 

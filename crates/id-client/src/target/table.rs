@@ -24,6 +24,7 @@ pub(super) struct Table {
     pub(super) states: Vec<StatedPeer<SignedAnnouncement>>,
     /// Never [`Verdict::Failed`].
     pub(super) verdict: Verdict,
+    pub(super) n_omitted: u64,
 }
 
 impl Table {
@@ -49,14 +50,15 @@ impl Table {
     /// other, a peer that joined or left in between could be missing from both responses.
     async fn request(node: &StartNode, scope: Scope) -> Self {
         let states = node.session().filter(|_| scope == Scope::WithGone).map(Session::states);
-        let ((peers, mut verdict), states) = tokio::join!(node.list(), OptionFuture::from(states));
+        let ((peers, reading), states) = tokio::join!(node.list(), OptionFuture::from(states));
+        let (mut verdict, n_omitted) = (reading.verdict, reading.n_omitted);
         let states = states.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
             if verdict.is_complete() && error.kind != FailKind::Unsupported {
                 verdict = Verdict::Truncated(error);
             }
             Vec::new()
         });
-        Self { peers, states, verdict }
+        Self { peers, states, verdict, n_omitted }
     }
 
     fn is_rate_limited(&self) -> bool {

@@ -195,6 +195,8 @@ impl Responder {
             ("joining", (is_joining || whole.is_changing_for(tag, &[])).into()),
             ("under_other_secrets", whole.omitted_in(tag).count() as u64),
             ("under_removed_secrets", lagging.count() as u64),
+            ("secrets_settled", (!whole.has_filling_topic()).into()),
+            ("secret_removed", (!whole.accepts(tag)).into()),
             ("gone", view.gone().len() as u64),
             ("tags_missing", whole.n_missing_tags() as u64),
             ("suspicions", raised),

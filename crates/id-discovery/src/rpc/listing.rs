@@ -124,11 +124,15 @@ impl Responder {
         pages: mpsc::Sender<RpcResponse>,
     ) -> Result<(), SendError> {
         let (tag, whole) = (self.network.tag(), self.view.borrow().clone());
-        // The caller may be revoked while the response waits.
+        // Two kinds of caller get a partial table at once: nodes, which sync from each other while
+        // they join, and the owner, whose `revoke` command watches the table fill.
+        let accepts_partial =
+            request.max_entries <= MAX_SYNC_ENTRIES || self.access.list().is_owner(&caller);
+        // The caller may be revoked, or its secret removed, while the response waits.
         let table_of = |whole: &Arc<View>| {
-            whole
-                .under(tag, |it| former.contains(&it))
-                .filter(|_| self.admits(caller, request.proof))
+            whole.under(tag, |it| former.contains(&it)).filter(|_| {
+                (accepts_partial || whole.accepts(tag)) && self.admits(caller, request.proof)
+            })
         };
         let Some(view) = table_of(&whole) else { return pages.send(not_a_member()).await };
         if !self.charge_list(caller, callers) {
@@ -136,10 +140,6 @@ impl Responder {
         }
         let max = request.max_entries as usize;
         let items = view.encoded_entries(IdRange::ALL, self.clock.now().mono).take(max);
-        // Two kinds of caller get a partial table at once: nodes, which sync from each other while
-        // they join, and the owner, whose `revoke` command watches the table fill.
-        let accepts_partial =
-            request.max_entries <= MAX_SYNC_ENTRIES || self.access.list().is_owner(&caller);
         let is_filling = |whole: &View| {
             whole.is_changing_for(tag, former) || self.judge(whole, |it| it.is_filling())
         };

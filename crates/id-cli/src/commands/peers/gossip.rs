@@ -65,6 +65,7 @@ impl Search<'_> {
             // The list came from gossip, so it is complete even if no node responded to a query.
             _ => Verdict::Complete,
         };
+        let n_omitted = first.as_ref().map_or(0, |(node, _)| node.n_omitted());
         let heard =
             Heard { entries, stopped_by, duration: started.elapsed(), limits: &settings.limits };
         let mut document = Document::of_gossip(header, &heard);
@@ -78,7 +79,7 @@ impl Search<'_> {
         extras.choose_ips(&document, &BTreeMap::new());
         extras.apply_verdict(&mut document, &verdict);
         let found = heard.entries.into_iter().map(|entry| entry.announcement).collect();
-        Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
+        Ok(Outcome { document, extras, stopped_by, verdict, n_omitted, found, not_handed: None })
     }
 
     /// Listens until the table settles, and continues while the listener or the node that sent its

@@ -87,7 +87,8 @@ impl Search<'_> {
         }
         let time_left = limits.timeout.saturating_sub(started.elapsed());
         let client = self.client.clone().with_timeout(time_left.min(limits.connect_timeout));
-        let mut verdict = Verdict::of_crawl(&report, &client, seeds, first).await;
+        let (mut verdict, n_omitted) =
+            Verdict::of_crawl_with_omitted(&report, &client, seeds, first).await;
         // If no peer is dialled, only the peer states that the node reports show which peers are
         // up.
         let needs_states = settings.is_local
@@ -136,7 +137,7 @@ impl Search<'_> {
         let stopped_by = report.stopped_by;
         let found = self.settings.handover.as_ref().map(|_| announcements(report));
         let found = found.unwrap_or_default();
-        Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
+        Ok(Outcome { document, extras, stopped_by, verdict, n_omitted, found, not_handed: None })
     }
 
     /// Runs the crawl until it ends or is interrupted.

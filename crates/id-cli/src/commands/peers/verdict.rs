@@ -46,6 +46,7 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
     let warnings = joining
         .into_iter()
         .chain(stopped)
+        .chain(omitted_members(outcome.n_omitted))
         .chain(rejections(&document.summary))
         .chain(sole_source_warnings(document));
     let warnings =
@@ -241,6 +242,15 @@ fn rejections(summary: &Summary) -> Option<String> {
     (!faults.is_empty()).then(|| format!("rejected announcements: {}", faults.join(", ")))
 }
 
+fn omitted_members(n: u64) -> Option<String> {
+    (n > 0).then(|| {
+        format!(
+            "the list omits members that lack this secret ({n}); `id-cli secret status` on a member \
+             names them"
+        )
+    })
+}
+
 fn omitted_edges_warning(document: &Document) -> Option<String> {
     let n = document.n_edges_left_out();
     (n > 0).then(|| format!("{n} edges over the limit are left out"))
@@ -321,6 +331,7 @@ mod tests {
                 Reached::SomeNode => Verdict::Complete,
                 Reached::NoNode => Verdict::Failed(id_client::AskError::new(FailKind::Timeout, "")),
             },
+            n_omitted: 0,
             found: Vec::new(),
             not_handed: None,
         }

@@ -333,6 +333,7 @@ impl Membership {
             let is_full =
                 is_calm && topic.n_peers >= self.table.len() && !topic.neighbours.is_empty();
             if topic.filling_until.take_if(|until| now >= *until || is_full).is_some() {
+                self.out.changed = true;
                 self.challenges.on_change();
             }
         }

@@ -324,6 +324,20 @@ fn each_secret_shows_its_own_announcements() {
 }
 
 #[test]
+fn member_that_lags_delays_lists_only_while_the_topic_fills() {
+    let mut office = Office::new(2);
+    office.replace("new", true);
+    office.announce(0, "new");
+    for (time, is_changing) in [(9, true), (2, false)] {
+        office.run_for(secs(time));
+        let view = office.view();
+        assert_eq!(view.is_changing_for(tag("new"), &[]), is_changing);
+        assert_eq!(view.omitted_in(tag("new")).count(), 1);
+        assert!(view.is_changing_for(tag("old"), &[]), "a removed secret gets no complete list");
+    }
+}
+
+#[test]
 fn nothing_about_a_newcomer_enters_the_old_topic() {
     let mut office = Office::new(1);
     office.replace("new", true);

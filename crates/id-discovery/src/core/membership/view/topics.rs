@@ -11,6 +11,7 @@ use crate::core::membership::{Entry, Membership, View};
 pub(in crate::core::membership) struct TopicSnapshot {
     own: SignedAnnouncement,
     is_removed: bool,
+    is_filling: bool,
     neighbours: Vec<PublicKey>,
     /// Sorted by node id.
     copies: Vec<Arc<Entry>>,
@@ -23,6 +24,7 @@ impl Membership {
         let topics = self.topics.iter().filter(|_| is_mixed).map(|it| TopicSnapshot {
             own: self.announcer.own_in(it.tag).clone(),
             is_removed: it.is_removed,
+            is_filling: it.filling_until.is_some(),
             neighbours: it.neighbours.iter().copied().collect(),
             copies: it.copies.values().cloned().collect(),
         });
@@ -61,13 +63,23 @@ impl View {
         omitted.map(|it| it.tag())
     }
 
-    /// Returns whether [`Self::under`] omits peers because the secret is changing. `former` are the
-    /// tags of the former secrets that the client knows. Peers under another accepted secret do not
-    /// count: they may stay there permanently, and a client that holds both secrets merges the
-    /// lists.
+    /// Returns whether known peers are still announcing themselves in a topic for the first time.
+    pub(crate) fn has_filling_topic(&self) -> bool {
+        self.knowledge.topics.iter().any(|it| it.is_filling)
+    }
+
+    /// Returns whether the list from [`Self::under`] is incomplete because the secret is changing.
+    /// `former` are the tags of the former secrets that the client knows.
+    ///
+    /// Peers under another accepted secret do not count: they may stay there permanently, and a
+    /// client that holds both secrets merges the lists. Once the new topic has filled, neither do
+    /// the peers that lag, because waiting cannot help. A client without former tags reads their
+    /// number from the status instead; any other client assumes that its list includes them.
     pub(crate) fn is_changing_for(&self, tag: NetworkTag, former: &[NetworkTag]) -> bool {
         let is_lagging = |it: NetworkTag| !self.accepts(it) && !former.contains(&it);
-        self.omitted_in(tag).any(|it| !self.accepts(tag) || is_lagging(it))
+        !self.accepts(tag)
+            || (self.has_filling_topic() || !former.is_empty())
+                && self.omitted_in(tag).any(is_lagging)
     }
 
     /// Returns the view for the holders of one secret, or `None` if the node has left that secret's
