@@ -31,6 +31,11 @@ fn from_archive<'a>() -> Option<&'a str> {
 
 /// Returns the checked-out commit, and has cargo run this script again when it changes.
 fn from_git() -> Option<String> {
+    // See `.cargo/config.toml`.
+    println!("cargo::rerun-if-env-changed=ID_STAMP_PROGRAMS_ONLY");
+    if env::var_os("ID_STAMP_PROGRAMS_ONLY").is_some() && env::var("PROFILE").ok()? == "debug" {
+        return None;
+    }
     // A copy that is vendored into another repository must not report that repository's commit.
     if git(&["rev-parse", "--show-prefix"])? != "crates/id-discovery/" {
         return None;

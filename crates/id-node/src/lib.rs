@@ -74,10 +74,17 @@ pub mod roster {
 /// Shared with `id-cli`, which resolves host names as a node does.
 #[doc(hidden)]
 pub use id_discovery::daemon::{
-    HUB_ADVICE_CHANNEL, HUBS_CHANNEL, HostConfig, VERSION, check_names, lookup_host, resolve_seed,
+    HUB_ADVICE_CHANNEL, HUBS_CHANNEL, HostConfig, check_names, lookup_host, resolve_seed,
 };
 
 pub use crate::node::Observer;
+
+/// The package version and, if known, the source commit: `0.1.1+05d117e`.
+#[doc(hidden)]
+pub const VERSION: &str = match option_env!("ID_PROGRAM_VERSION") {
+    Some(version) => version,
+    None => id_discovery::daemon::VERSION,
+};
 
 /// Terminal detection and log filters, shared by the binaries.
 #[cfg(feature = "settings")]

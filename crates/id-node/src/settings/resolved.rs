@@ -366,6 +366,7 @@ impl Settings {
         MembershipConfig {
             announce_interval: self.announce_interval,
             access,
+            agent: format!("id-node/{}", crate::VERSION),
             ..MembershipConfig::new(&self.network)
         }
     }
