@@ -12,7 +12,8 @@ use id_testbed::project::{Binaries, Project, capture, cargo, pass};
 use super::features;
 
 /// Commits of all releases, newest first. Their fixtures are in `crates/*/tests/released`.
-pub const RELEASES: [&str; 7] = [
+pub const RELEASES: [&str; 8] = [
+    "ea1004715e9e1ae8caf9887020bdbf1cae53f436",
     "3004dad3e0b6371d1e5fd9730cfef5f760c38fca",
     "ccebd70404e28d40666e942ac09fc30897edf212",
     "a0b5ffeea107e3e1b838934fb579908e2cc3793b",

@@ -25,7 +25,7 @@ struct Release {
     addr: &'static str,
 }
 
-const RELEASES: [Release; 7] = [
+const RELEASES: [Release; 8] = [
     Release {
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/9d15a8b"),
         cellar: "c3c9e4b07a52c795fe48b432270a49f90b124ffae2de1d33aa0953ae22c66b6a",
@@ -60,6 +60,11 @@ const RELEASES: [Release; 7] = [
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/3004dad"),
         cellar: "ab3df7666dd8e50b3f4b9436ea64f3bce20991b29d3a2abc53ca51c4dd21f4b8",
         addr: "127.0.0.1:50456",
+    },
+    Release {
+        dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/ea10047"),
+        cellar: "4f02b3e70d7532e614772f335660c7d4ed6037c825bf725c8790cffc87b01d78",
+        addr: "127.0.0.1:55443",
     },
 ];
 
@@ -174,8 +179,10 @@ fn released_roster_invitation_keeps_roster_and_inviter() {
     assert!(with_hosts.peers[0].id.to_string().starts_with("da383dd53f"));
     let of_hub: RosterInvitation = RELEASES[5].read("roster-invitation").parse().unwrap();
     assert_eq!(of_hub.peers.len(), 3);
-    let newest: RosterInvitation = RELEASES[6].read("roster-invitation").parse().unwrap();
-    assert!(newest.peers[0].id.to_string().starts_with("d5db22e05e"));
+    for (release, inviter) in RELEASES[6..].iter().zip(["d5db22e05e", "fec3e38b35"]) {
+        let invitation: RosterInvitation = release.read("roster-invitation").parse().unwrap();
+        assert!(invitation.peers[0].id.to_string().starts_with(inviter));
+    }
 }
 
 #[test]

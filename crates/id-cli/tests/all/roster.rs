@@ -168,6 +168,8 @@ async fn released_fields_of_services_and_members_are_kept() {
     for (command, then) in [
         ("services --json", include_str!("../released/3004dad/services.json")),
         ("members --json", include_str!("../released/3004dad/members.json")),
+        ("services --json", include_str!("../released/ea10047/services.json")),
+        ("members --json", include_str!("../released/ea10047/members.json")),
     ] {
         let [then, now] = [then, &cellar.succeeds(command).out].map(|it| it.parse().unwrap());
         assert_eq!(lost(&then, &now, command), [""; 0]);

@@ -35,7 +35,7 @@ struct Release {
     peers: &'static [&'static str],
 }
 
-const RELEASES: [Release; 7] = [
+const RELEASES: [Release; 8] = [
     Release {
         dir: "tests/released/9d15a8b",
         network: Network::public,
@@ -61,7 +61,19 @@ const RELEASES: [Release; 7] = [
     A0B5FFE,
     CCEBD70,
     R3004DAD,
+    EA10047,
 ];
+
+const EA10047: Release = Release {
+    dir: "tests/released/ea10047",
+    network: || Network::derive("office", "leased").unwrap(),
+    cellar: "fec3e38b35fcce0282fbcc93ec4b98ae3b732465fc925395d84a7feb01d4067a",
+    seq: 1799091559343,
+    peers: &[
+        "7500ba1a770905e30b5ea4a91ed76e12d86de48be006e2d2400037a83bf8ce6f",
+        "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c",
+    ],
+};
 
 const R3004DAD: Release = Release {
     dir: "tests/released/3004dad",
@@ -300,6 +312,16 @@ async fn released_record_of_flags_applies_to_a_repeated_command() {
     at(home.path()).args(init).run().await.assert_code(0);
     let settings = at(home.path()).shown().await["settings"].clone();
     assert_eq!(settings["tag"]["value"], json!(["role=store", "zone=eu"]));
+}
+
+#[tokio::test]
+async fn released_admission_and_rule_for_members_survive_a_run() {
+    let home = EA10047.data_dir();
+    at(home.path()).start().await.terminate().await.assert_code(0);
+    let admission = Path::new(EA10047.dir).join("cellar/admission");
+    assert_eq!(fs::read(home.path().join("admission")).unwrap(), fs::read(admission).unwrap());
+    let settings = at(home.path()).shown().await["settings"].clone();
+    assert_eq!(settings["service"]["value"][0], "db=5432,check=none,allow=@*");
 }
 
 #[tokio::test]
