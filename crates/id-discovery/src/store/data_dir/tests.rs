@@ -219,6 +219,7 @@ fn corrupt_runtime_file_is_reported_then_quarantined() {
     assert_eq!(RuntimeFile::read(data.path()).unwrap(), None);
 }
 
+#[cfg(feature = "daemon")]
 #[test]
 fn runtime_file_of_an_earlier_release_is_read() {
     let id = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
