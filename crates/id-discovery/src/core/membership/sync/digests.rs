@@ -250,9 +250,13 @@ impl Digests {
         self.links.values().any(|link| link.coverage == Some(Coverage::Partial))
     }
 
-    /// Returns the size of each neighbour's table that is whole, and that this node has read.
+    /// Returns the size of each neighbour's table that is whole, and that this node has read or
+    /// holds already.
     pub(in crate::core::membership) fn whole_tables(&self) -> impl Iterator<Item = usize> {
-        let is_whole = |link: &&Link| link.was_read && link.coverage == Some(Coverage::Whole);
+        let is_whole = |link: &&Link| {
+            link.coverage == Some(Coverage::Whole)
+                && (link.was_read || link.theirs == Some(self.own))
+        };
         self.links
             .values()
             .filter(is_whole)
