@@ -89,6 +89,8 @@ pub(in crate::core::membership) struct Presence {
     /// Peers of an earlier run whose state is not yet known.
     earlier: Arc<GonePeers>,
     reunion: Reunion,
+    /// When the last two lost peers returned, the earlier one first.
+    returns: [Duration; 2],
     /// The peers that may replace a gone peer of the same name. It stays empty in a public network,
     /// where a stranger can announce any name.
     newcomers: Newcomers,
@@ -249,6 +251,9 @@ impl Presence {
                 self.on_newcomer(entry, now);
             }
             _ => {}
+        }
+        if self.gone.get(&peer).is_some_and(|it| it.state.is_missing()) {
+            self.returns = [self.returns[1], now];
         }
         self.missed_leaves.on_return(&peer, &self.gone);
         self.forget(&peer);

@@ -24,9 +24,10 @@ impl Membership {
         if topic.is_removed || self.topics.len() > 1 && topic.n_peers < self.table.len() {
             return Coverage::Partial;
         }
-        // The table of a node that has only just joined may be a copy of the asking node's.
+        // The table of a node that has only just joined may be a copy of the asking node's. If another
+        // lost peer than that node has just returned, a partition is healing, and more will follow.
         let is_whole = self.is_private()
-            && now >= self.syncs.resumed_at + REUNION_TIME
+            && now >= self.syncs.resumed_at.max(self.presence.returns[0]) + REUNION_TIME
             && !self.is_isolated()
             && self.presence.has_joined()
             && !self.presence.has_out_of_reach()
