@@ -45,7 +45,7 @@ impl Secrets {
         }
         if let Some(roster) = self.roster.as_ref().filter(|_| !self.is_listed(peer, now)) {
             let theirs = response.keyrings.first().filter(|it| self.is_valid(it));
-            let has_followed = |key| theirs.is_some_and(|it| it.excluded.contains(&key));
+            let has_followed = |key| theirs.is_some_and(|it| roster.is_revoked_in(it, &key));
             response.records.retain(|it| roster.bypassed_by(it, now).is_none_or(has_followed));
         }
         self.merge(response, now)

@@ -92,6 +92,8 @@ impl Secrets {
         fresh: String,
         now: Duration,
     ) -> Result<(), Refusal> {
+        let n_closing = |it: &Self| it.roster.as_ref().map_or(0, Roster::n_closing);
+        let (closing_before, version) = (n_closing(self), self.version());
         match (change, &mut self.roster) {
             (RosterChange::Adopt(members), None) => self.adopt_roster(members, keys, now)?,
             (_, None) => return Err(RosterRefusal::NoRoster.into()),
@@ -106,7 +108,14 @@ impl Secrets {
         // still waiting for a member to send it again.
         let is_urgent =
             matches!(change, RosterChange::Revoke { .. } | RosterChange::RemoveOperator(_));
-        self.settle_with(is_urgent, keys, || fresh, now);
+        self.settle_with(is_urgent, keys, || fresh.clone(), now);
+        // Only the first mark ever adds an exclusion, but each needs a new secret. Running members
+        // show by its keyring that they have followed.
+        if n_closing(self) > closing_before && self.version() == version {
+            let (signer, mut keyring) = (self.signing_key(keys)?, self.to_unsigned()?);
+            self.replace_secrets(&mut keyring, fresh);
+            self.sign(keyring, &signer, now)?;
+        }
         Ok(())
     }
 

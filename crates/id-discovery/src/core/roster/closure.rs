@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use id_proto::{
+    Keyring,
     iroh_base::{PublicKey, SecretKey},
     roster::{RecordAction, RecordHash, RosterChange, SignedRecord},
 };
@@ -138,6 +139,20 @@ impl Roster {
         let records = authority.is_ranked(&operator).then(|| self.records().chain(self.shelved()));
         let records = records.into_iter().flatten();
         records.filter(move |it| it.author == operator && authority.counts(it))
+    }
+
+    /// Returns the number of invitations that are marked as closing.
+    pub(crate) fn n_closing(&self) -> usize {
+        self.invitations().values().filter(|it| it.is_closing()).count()
+    }
+
+    /// Returns whether `keyring` was signed after the invitation `key` was revoked or marked.
+    pub(crate) fn is_revoked_in(&self, keyring: &Keyring, key: &PublicKey) -> bool {
+        // A keyring's version is the time of its signature, in milliseconds.
+        let marked_at = self.invitations().get(key).and_then(|it| it.marked_at);
+        keyring.excluded.contains(key)
+            || keyring.excluded.contains(&*CLOSING)
+                && marked_at.is_some_and(|at| keyring.version / 1000 >= at)
     }
 
     /// Returns whether an operator has yet to close an invitation.

@@ -101,8 +101,9 @@ pub struct Invite {
     pub users: BTreeSet<PublicKey>,
     /// The users that stay members, if it is revoked.
     kept: Option<BTreeSet<[u8; 32]>>,
-    /// Whether a revocation has asked for its closure, without deciding which users stay.
-    is_closing: bool,
+    /// The Unix time at which a revocation first asked for its closure, without deciding which users
+    /// stay.
+    pub(super) marked_at: Option<u64>,
     /// Whether its record is valid, given the removals of operators.
     is_valid: bool,
 }
@@ -120,7 +121,7 @@ pub enum InviteState {
 impl Invite {
     /// Returns the invitation's state at `now`.
     pub fn state(&self, now: u64) -> InviteState {
-        if self.kept.is_some() || self.is_closing || !self.is_valid {
+        if self.kept.is_some() || self.marked_at.is_some() || !self.is_valid {
             InviteState::Revoked
         } else if self.lease_secs.is_none() && !self.users.is_empty() {
             InviteState::Used
@@ -134,7 +135,7 @@ impl Invite {
     /// Returns whether the invitation refuses joins, but no operator has listed the users that
     /// stay.
     pub fn is_closing(&self) -> bool {
-        self.is_closing && self.kept.is_none()
+        self.marked_at.is_some() && self.kept.is_none()
     }
 
     /// Returns whether two nodes used a single-use invitation. The invited node cannot be
@@ -266,7 +267,7 @@ impl State {
                 lease_secs: *lease_secs,
                 users: BTreeSet::new(),
                 kept: None,
-                is_closing: false,
+                marked_at: None,
                 is_valid,
             };
             self.invitations.insert(*key, invite);
@@ -285,7 +286,9 @@ impl State {
                 }
                 for closing in kept.iter().filter(|_| *key == *CLOSING) {
                     match self.invitations.get_mut(closing) {
-                        Some(invite) => invite.is_closing = true,
+                        Some(Invite { marked_at, .. }) => {
+                            *marked_at = Some(marked_at.unwrap_or(u64::MAX).min(record.time));
+                        }
                         None => _ = self.contested.insert(*closing),
                     }
                 }

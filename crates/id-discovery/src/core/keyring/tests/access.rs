@@ -77,6 +77,32 @@ fn running_member_of_a_revoked_invitation_is_accepted_by_a_stale_node() {
     }
 }
 
+/// A mark adds no exclusion if an earlier revocation has used the marker.
+#[test]
+fn only_the_members_that_have_followed_a_mark_are_accepted() {
+    for (is_first, has_followed) in [(true, true), (true, false), (false, true), (false, false)] {
+        let ((mut founder, mut guest), later) = (founder_and_guest(), NOW + 3 * LEASE);
+        let (name, valid_secs, lease_secs) = (None, LEASE, Some(LEASE as u32));
+        let other = RosterChange::Invite { key: id(51), name, valid_secs, lease_secs };
+        founder.change_roster(&other, &keys(1, 100), String::new(), UNIX).unwrap();
+        if !is_first {
+            revoke(&mut founder, 51, Currency::MayBeStale);
+            assert!(pull_at(&mut guest, &founder, NOW));
+        }
+        founder.set_currency(Currency::MayBeStale);
+        let mark = RosterChange::Revoke { keys: vec![id(INVITATION)], with_members: false };
+        let at = UNIX + Duration::from_secs(5);
+        founder.change_roster(&mark, &keys(1, 100), "marked".to_owned(), at).unwrap();
+        assert!(secrets_of(&founder.wanted()).starts_with("marked"));
+        if has_followed {
+            assert!(pull_at(&mut guest, &founder, at.as_secs()));
+        }
+        (NOW + 5..later).step_by(LEASE as usize / 2).for_each(|now| renew(&mut guest, now));
+        pull_at(&mut founder, &guest, later);
+        assert_eq!(founder.is_listed(&id(GUEST), later), has_followed, "{is_first}");
+    }
+}
+
 #[test]
 fn damaged_keyring_does_not_revive_a_configured_secret() {
     let mut founder = founder();
