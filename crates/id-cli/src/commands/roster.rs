@@ -53,10 +53,9 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
                 stdout().write_all(text.as_bytes())?;
                 listing.warn_of_only_operator();
                 notices::warn_of_expiry(operator.roster()?);
-                if let Some((saved, keyring)) =
-                    operator.saved_roster().zip(secrets.keyring.as_deref())
-                {
-                    notices::warn_of_former_members(&saved, keyring);
+                if let Some(saved) = operator.saved_roster() {
+                    let is_in_touch = presence.is_complete() && listing.n_up() > 1;
+                    notices::warn_of_former_members(&saved, &secrets, is_in_touch);
                 }
                 let unfinished = listing.report_unfinished();
                 let doubt = presence.report_doubt().filter(|_| unfinished == Exit::Ok);

@@ -184,6 +184,13 @@ impl<'a> Listing<'a> {
     }
 
     /// Returns the members, sorted by name.
+    /// Returns the number of live members, including this machine.
+    pub(super) fn n_up(&self) -> usize {
+        let is_live =
+            |id: &&PublicKey| self.secrets.members.get(*id).is_some_and(|it| it.is_live());
+        self.member_ids().iter().filter(is_live).count()
+    }
+
     fn member_ids(&self) -> Vec<PublicKey> {
         let mut members: Vec<_> = self.roster.members(self.now).collect();
         members.sort_by_key(|(_, it)| (it.name.is_none(), &it.name));

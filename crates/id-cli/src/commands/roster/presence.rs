@@ -55,6 +55,10 @@ impl Presence {
         known.or(is_blind.then_some(PeerState::OutOfReach.as_str()))
     }
 
+    pub(super) fn is_complete(&self) -> bool {
+        self.verdict.is_complete()
+    }
+
     /// Reports if the members' states are unreliable, and returns the exit code for that case.
     pub(super) fn report_doubt(&self) -> Option<Exit> {
         match &self.verdict {

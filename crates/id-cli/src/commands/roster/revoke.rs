@@ -101,6 +101,9 @@ async fn revoke(
         stderr::note(NEW_SECRET);
     }
     report_side_effects(&roster, &keys, &before);
+    if let Some(saved) = operator.saved_roster().filter(|_| !with_members) {
+        warn_of_lapsed_users(&saved, &keys);
+    }
     if must_confirm && !is_repeated {
         confirm(&format!("Revoke {labels} permanently?"))?;
     }
@@ -138,6 +141,20 @@ fn report_side_effects(roster: &Roster, keys: &BTreeSet<PublicKey>, secrets: &Se
     }
     for key in keys.iter().filter(|it| roster.operators().contains(it)) {
         report_unseen_records(key, secrets);
+    }
+}
+
+/// Warns of the machines that lose their way back. They may be running, if this node has been away.
+fn warn_of_lapsed_users(saved: &Roster, keys: &BTreeSet<PublicKey>) {
+    let now = unix_now();
+    let is_shut_out =
+        |id: &PublicKey| !keys.contains(id) && saved.open_to(id, now).any(|it| keys.contains(&it));
+    let n = saved.lapsed(now).into_keys().filter(is_shut_out).count();
+    if n > 0 {
+        stderr::warning(&format!(
+            "machines whose lease has ended, as far as this node knows, will need a new invitation ({n})"
+        ));
+        stderr::hint("if they may still be running, first wait until `id-cli members` lists them");
     }
 }
 
