@@ -70,6 +70,10 @@ impl DataDir {
         let saved = self.network().ok().flatten().filter(is_successor);
         let is_corrupt = || configured.is_private() && read(&self.path.join(KEYRING)).is_err();
         let Some(saved) = saved.filter(|_| is_corrupt()) else { return };
+        warn!(
+            "the keyring is damaged, so the node keeps its saved secret: the configured one may have \
+             been revoked. If that secret is new, stop the node and delete the file `keyring`"
+        );
         let history = [(configured.tag(), SecretState::Removed), (saved.tag(), SecretState::Used)];
         let (network, history) = (Some(saved.tag()), SecretHistory(history.into()));
         let kept = KeptKeyring { network, history, ..self.load_keyring() };
