@@ -157,7 +157,9 @@ impl Server {
     /// Waits while the node is joining, and a peer that it awaits could change the answer. Returns
     /// `None` if that takes too long.
     async fn directory_for(&self, subject: &Subject) -> Option<Directory> {
-        let (deadline, mut slot) = (Instant::now() + LONG_WAIT, None);
+        // For a member's name, a resolver gains more by asking its next server.
+        let wait = if matches!(subject, Subject::Service(..)) { LONG_WAIT } else { SHORT_WAIT };
+        let (deadline, mut slot) = (Instant::now() + wait, None);
         loop {
             let directory = self.shared.directory();
             let is_listed = matches!(subject, Subject::Member(it) if directory.member(it).is_ok());
