@@ -39,6 +39,8 @@ pub struct Extras {
     pub(crate) standing: Option<&'static str>,
     /// The number of peers that matched a filter, or `None` if no peer was filtered out.
     pub(crate) n_selected: Option<usize>,
+    /// The number of members that the list [omits](id_client::PeerList::n_omitted).
+    pub n_omitted: u64,
     /// The addresses that replace [`Peer::shown_address`], by node id.
     pub(crate) ips: BTreeMap<String, IpAddr>,
     /// The private addresses that several peers announce.
@@ -147,6 +149,7 @@ impl Extras {
             reach,
             selected: self.n_selected,
             standing: self.standing,
+            omitted: Some(self.n_omitted).filter(|n| *n > 0),
         }
     }
 

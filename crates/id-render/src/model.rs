@@ -21,7 +21,7 @@ pub use crate::agreement::thousandths;
 use crate::{agreement::Check, handed::HandedOver};
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.
-pub const FORMAT_VERSION: &str = "1.7";
+pub const FORMAT_VERSION: &str = "1.8";
 
 /// The depth of an unlimited crawl, as on the command line.
 const UNLIMITED_DEPTH: i64 = -1;
@@ -158,6 +158,8 @@ pub struct Counts<'a> {
     pub(crate) reach: Reach,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) selected: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) omitted: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) standing: Option<&'static str>,
 }
@@ -348,7 +350,13 @@ impl Document {
 
     /// Returns the JSON `summary` object.
     pub fn counts(&self) -> Counts<'_> {
-        Counts { summary: &self.summary, reach: self.reach(), selected: None, standing: None }
+        Counts {
+            summary: &self.summary,
+            reach: self.reach(),
+            selected: None,
+            standing: None,
+            omitted: None,
+        }
     }
 
     /// Returns the reachability for a node's own document. `isolated` is whether the node has no

@@ -228,8 +228,6 @@ struct Outcome {
     extras: Extras,
     stopped_by: Option<StopReason>,
     verdict: Verdict,
-    /// The number of members that a complete list omits, because they lack this secret.
-    n_omitted: u64,
     /// The announcements to import.
     found: Vec<SignedAnnouncement>,
     /// The error of a failed or partial import.

@@ -77,9 +77,10 @@ impl Search<'_> {
         };
         extras.absence = Some(gone.await.unwrap_or_default().beside(&document));
         extras.choose_ips(&document, &BTreeMap::new());
+        extras.n_omitted = n_omitted;
         extras.apply_verdict(&mut document, &verdict);
         let found = heard.entries.into_iter().map(|entry| entry.announcement).collect();
-        Ok(Outcome { document, extras, stopped_by, verdict, n_omitted, found, not_handed: None })
+        Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
     }
 
     /// Listens until the table settles, and continues while the listener or the node that sent its

@@ -127,6 +127,7 @@ impl Search<'_> {
                     (false, Some(reason.as_str()));
             }
         }
+        extras.n_omitted = n_omitted;
         extras.apply_verdict(&mut document, &verdict);
         if self.settings.check {
             document.check = Check::of(&report);
@@ -137,7 +138,7 @@ impl Search<'_> {
         let stopped_by = report.stopped_by;
         let found = self.settings.handover.as_ref().map(|_| announcements(report));
         let found = found.unwrap_or_default();
-        Ok(Outcome { document, extras, stopped_by, verdict, n_omitted, found, not_handed: None })
+        Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
     }
 
     /// Runs the crawl until it ends or is interrupted.

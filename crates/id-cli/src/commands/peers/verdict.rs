@@ -46,7 +46,7 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
     let warnings = joining
         .into_iter()
         .chain(stopped)
-        .chain(omitted_members(outcome.n_omitted))
+        .chain(omitted_members(outcome.extras.n_omitted))
         .chain(rejections(&document.summary))
         .chain(sole_source_warnings(document));
     let warnings =
@@ -331,7 +331,6 @@ mod tests {
                 Reached::SomeNode => Verdict::Complete,
                 Reached::NoNode => Verdict::Failed(id_client::AskError::new(FailKind::Timeout, "")),
             },
-            n_omitted: 0,
             found: Vec::new(),
             not_handed: None,
         }
