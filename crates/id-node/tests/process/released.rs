@@ -321,7 +321,7 @@ async fn released_admission_and_rule_for_members_survive_a_run() {
     let admission = Path::new(EA10047.dir).join("cellar/admission");
     assert_eq!(fs::read(home.path().join("admission")).unwrap(), fs::read(admission).unwrap());
     let settings = at(home.path()).shown().await["settings"].clone();
-    assert_eq!(settings["service"]["value"][0], "db=5432,check=none,allow=@*");
+    assert_eq!(settings["service"]["value"], "db=5432,check=none,allow=@*; web=8080");
 }
 
 #[tokio::test]
