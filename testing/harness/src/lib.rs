@@ -2,6 +2,7 @@
 //!
 //! It knows the programs from outside only, so that it compiles in a second.
 
+pub mod known_faults;
 pub mod manual;
 mod node_file;
 mod process;
