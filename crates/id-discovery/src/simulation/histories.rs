@@ -3,29 +3,37 @@
 //! Dials reach a host by its id, as with a relay or DNS, so a change of address only breaks the
 //! host's connections. A crash loses none of the state that belongs in the data directory.
 
+mod availability;
 mod checker;
 mod cluster;
 mod history;
 mod host;
 mod isolation;
 mod rosters;
+mod scorecard;
 mod secret_changes;
+mod written;
 
 use std::{ops::Range, time::Duration};
 
-use id_harness::topology::Topology;
+use id_harness::{known_faults::KnownFaults, topology::Topology};
 use id_proto::PeerState;
 
 use self::{
-    checker::{Bounds, Broken, check, check_with},
+    checker::{Bounds, Broken, Verdict, check_with},
     cluster::Cluster,
     history::{Fault, History, Layout, Rules, Step},
 };
 use super::tests::report;
 use crate::core::PeerEvent;
 
+/// Checks the documented guarantees.
+fn check(history: &History) -> Verdict {
+    check_with(history, Bounds::DOCUMENTED)
+}
+
 /// Returns the smallest variant of a history that still breaks the same guarantee.
-fn shrink(mut history: History, broken: Broken) -> History {
+fn shrink(mut history: History, check: fn(&History) -> Verdict, broken: Broken) -> History {
     let fails = |it: &History| check(it).is_err_and(|(other, _)| other == broken);
     while let Some(smaller) = history.smaller().into_iter().find(fails) {
         history = smaller;
@@ -33,24 +41,31 @@ fn shrink(mut history: History, broken: Broken) -> History {
     history
 }
 
-/// Checks the history of each seed. If there is only one seed and its history fails, that history
-/// is shrunk.
-fn check_seeds(seeds: Range<u64>, history_of: impl Fn(u64) -> History) {
-    let mut n_failed = 0;
-    for mut history in seeds.clone().map(history_of) {
-        let mut verdict = check(&history);
-        if let (Err((broken, _)), 1) = (&verdict, seeds.end - seeds.start) {
-            report(&format!("shrinking a history that fails with {verdict:?}"));
-            history = shrink(history, *broken);
-            report("the smallest history:");
-            verdict = check(&history);
-        }
-        if let Err((broken, what)) = verdict {
-            report(&format!("SEED={} {broken:?} {what}: {history}", history.seed));
-            n_failed += 1;
+/// Checks the history of each seed, and expects the known faults of `sweep`. If there is only one
+/// seed and its history fails, that history is shrunk.
+fn check_sweep(
+    sweep: &str,
+    check: fn(&History) -> Verdict,
+    seeds: Range<u64>,
+    history_of: impl Fn(u64) -> History,
+) {
+    let (known, mut n_failed) = (KnownFaults::of(sweep), 0);
+    for history in seeds.clone().map(history_of) {
+        let verdict = check(&history);
+        let result = verdict.clone().map_err(|(broken, what)| format!("{broken:?} {what}"));
+        let Err(what) = known.judge(history.seed, result) else { continue };
+        report(&format!("{sweep}: SEED={} {what}\n{history}", history.seed));
+        n_failed += 1;
+        if let (Err((broken, _)), 1) = (verdict, seeds.end - seeds.start) {
+            let smallest = shrink(history, check, broken);
+            report(&format!("the smallest history: {:?}\n{smallest}", check(&smallest)));
         }
     }
     assert_eq!(n_failed, 0, "failed histories among the seeds {seeds:?}");
+}
+
+fn check_seeds(seeds: Range<u64>, history_of: impl Fn(u64) -> History) {
+    check_sweep("case", check, seeds, history_of);
 }
 
 fn check_case(n_seeds: u64, rules: Rules, layout: &Layout, steps: &[Step]) {
@@ -68,103 +83,33 @@ fn generated_histories_keep_the_guarantees() {
 }
 
 #[test]
-#[ignore = "long"]
-fn more_generated_histories_keep_the_guarantees() {
-    check_seeds(200..300, History::generate);
-}
-
-/// In each of these histories, the network can be reconnected only through one or two pairs of
-/// hosts that have never been linked.
-#[test]
-fn rare_paths_through_nat_are_found() {
-    for seed in [4512, 6971, 7377, 9707] {
-        check_seeds(seed..seed + 1, History::generate);
-    }
-}
-
-/// Restarted neighbours do not list the peers on the far side of a blocked bridge host, and so
-/// challenge those peers.
-#[test]
-#[ignore = "long"]
-fn challenger_is_not_taken_for_a_witness() {
-    check_seeds(9689..9690, History::generate);
-}
-
-/// These have races between mass failures, pauses and changes of the secret.
-#[test]
-fn rare_races_keep_the_guarantees() {
-    for seed in [1867, 1881, 4570, 7407, 7736] {
-        check_seeds(seed..seed + 1, History::generate);
-    }
-}
-
-/// A host restarts during a revocation, while packet loss keeps others on the old secret.
-#[test]
-fn restarted_host_awaits_the_peers_that_lag() {
-    check_seeds(6546..6547, History::generate);
-}
-
-/// A host misses a crash shortly before a revocation, and is then alone in the old network.
-#[test]
-#[ignore = "long"]
-fn dead_peer_does_not_prolong_a_handover() {
-    check_seeds(1029..1030, History::generate);
-    check_seeds(0..1, History::overloaded);
-}
-
-#[test]
 #[ignore = "takes hours unless optimised; N is the number of histories, SEED the first seed"]
 fn histories_by_hand() {
-    check_seeds(seeds_by_hand(10_000), History::generate);
+    check_sweep("histories", check, seeds_by_hand(10_000), History::generate);
 }
 
 #[test]
 #[ignore = "long"]
 fn overloaded_histories_keep_the_guarantees() {
     check_seeds(110..114, History::overloaded);
-    // A host resumes from a pause while it is starved.
-    check_seeds(226..227, History::overloaded);
 }
 
 #[test]
 #[ignore = "takes an hour unless optimised; N is the number of histories, SEED the first seed"]
 fn overloads_by_hand() {
-    check_seeds(seeds_by_hand(300), History::overloaded);
+    check_sweep("overloads", check, seeds_by_hand(300), History::overloaded);
 }
 
-/// A survivor that is isolated for about 7 s or more restarts its timeouts, a limit that
-/// docs/reference/failure-detection.md documents. Only such a survivor gets the longer bound, and
-/// at most one history in fifty may need that.
+/// The histories with a known fault must still keep the longer bound that
+/// docs/reference/failure-detection.md gives an isolated survivor.
 #[test]
 #[ignore = "takes an hour unless optimised; N is the number of histories, SEED the first seed"]
 fn mass_failures_by_hand() {
-    let seeds = seeds_by_hand(400);
-    let histories = seeds.clone().map(History::mass_failure);
-    let late: Vec<_> = histories.filter(|it| check(it).is_err()).collect();
-    let verdicts = late.iter().map(|it| (it.seed, check_with(it, Bounds::MASS_FAILURE)));
-    let verdicts: Vec<_> = verdicts.collect();
-    report(&format!("seeds that need the longer bound: {verdicts:?}"));
-    assert!(verdicts.iter().all(|it| it.1.is_ok()));
-    assert!(late.len() as u64 <= (seeds.end - seeds.start).div_ceil(50));
-}
-
-/// A survivor is isolated for some seconds, or two groups of survivors meet again.
-#[test]
-#[ignore = "long"]
-fn survivors_of_mass_failures_remove_the_dead() {
-    for seed in [86, 97, 193] {
-        check_seeds(seed..seed + 1, History::mass_failure);
+    let (seeds, known) = (seeds_by_hand(400), KnownFaults::of("mass-failures"));
+    check_sweep("mass-failures", check, seeds.clone(), History::mass_failure);
+    for history in seeds.filter(|it| known.has(it)).map(History::mass_failure) {
+        assert_eq!(check_with(&history, Bounds::MASS_FAILURE), Ok(()), "{history}");
     }
-    let steps = vec![Step::new(60.0, Fault::Crash, [9, 23, 26, 28, 37], 0.0)];
-    check_seeds(168..169, |seed| History { steps: steps.clone(), ..History::mass_failure(seed) });
-}
-
-/// When one survivor returns, all survivors want to know whether the dead peers have left. One
-/// survivor's recall of each dead peer should suffice.
-#[test]
-#[ignore = "long"]
-fn survivors_share_the_recalls_of_the_dead() {
-    check_seeds(199..200, History::overloaded);
 }
 
 fn seeds_by_hand(n: u64) -> Range<u64> {

@@ -130,9 +130,6 @@ fn halves_of_any_number_by_hand() {
 }
 
 /// Partitions a network into halves for ten minutes.
-///
-/// Known weakness: of 1,000 nodes, one or two reconnect to their half minutes late, and list some
-/// unreachable peers until the next anti-entropy round.
 fn check_partition(seed: u64, n: usize) {
     let mut network = Network::settled(seed, n);
     let (cut_at, half) = (network.now, n / 2);
@@ -140,12 +137,7 @@ fn check_partition(seed: u64, n: usize) {
     network.run_for(10 * MINUTE);
     let counts = (0..n).map(|id| (id, network.counts_of(id)));
     let late: Vec<_> = counts.filter(|(_, counts)| *counts != (half - 1, half)).collect();
-    assert!(late.len() <= n / 500, "{late:?}");
-    for (id, (here, gone)) in &late {
-        assert_eq!(here + gone, n - 1, "{id} forgot a peer");
-        let lost = network.events_of(*id, "lost", cut_at).0;
-        assert!(lost.iter().all(|other| other / half != id / half), "{id} lost a peer of its half");
-    }
+    assert!(late.is_empty(), "{late:?}");
     for id in [0, 1, half, n - 1] {
         let others: Vec<_> = (0..n).filter(|other| other / half != id / half).collect();
         assert_eq!(network.events_of(id, "lost", cut_at).0, others, "by {id}");

@@ -413,7 +413,8 @@ fn same_seed_gives_same_history() {
     assert_ne!(history(8), history(9));
 }
 
-/// Prints the traffic at rest and the detection times of a network of any size.
+/// Prints the traffic at rest and the detection times of a network of any size, and checks the
+/// documented bounds.
 #[test]
 #[ignore = "takes minutes; N is the number of nodes, SEED the seed"]
 fn any_number_by_hand() {
@@ -426,6 +427,7 @@ fn any_number_by_hand() {
     let (wrong, degrees) = (network.n_wrong(), network.degrees());
     report(&format!("{n} nodes: agreed {took:?}, {wrong} wrong, neighbours {degrees:?}"));
     network.why_missing().iter().for_each(|why| report(why));
+    assert!(took.is_some(), "the tables do not converge");
     // The windows of `cargo xtask testnet --settle 120 --rest 60`, then the steady state.
     for minutes in [2, 1, 10] {
         let rest = network.measure(minutes * MINUTE);
@@ -443,4 +445,5 @@ fn any_number_by_hand() {
     let (median, worst, counts) = (took[10], took[19], network.counts());
     let took = started.elapsed();
     report(&format!("20 crashes: median {median:?}, worst {worst:?}; {counts:?}, {took:?}"));
+    assert!(worst <= secs(30) && counts.false_removals == 0);
 }

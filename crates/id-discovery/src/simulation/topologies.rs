@@ -6,7 +6,7 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use id_harness::topology::Topology;
+use id_harness::topology::{Gateway, Host, Site, Topology};
 
 use super::{Id, Network, Release, tests::report};
 use crate::core::overlay::{Input, Source};
@@ -65,10 +65,17 @@ impl Network {
 }
 
 fn check_generated(seeds: RangeInclusive<u64>) {
+    check_all(
+        seeds.map(|seed| (seed, [0, 50, 2000][seed as usize % 3], Topology::generate(seed, 24))),
+    );
+}
+
+/// Checks each topology with its seed, and with the milliseconds between the starts of its hosts.
+fn check_all(cases: impl Iterator<Item = (u64, u64, Topology)>) {
     let (mut times, mut failures) = (Vec::<[Duration; 2]>::new(), Vec::new());
-    for seed in seeds {
-        let (topology, mut network) = (Topology::generate(seed, 24), Network::new(seed));
-        network.start_topology(&topology, Duration::from_millis([0, 50, 2000][seed as usize % 3]));
+    for (seed, gap, topology) in cases {
+        let mut network = Network::new(seed);
+        network.start_topology(&topology, Duration::from_millis(gap));
         // Long enough for a shuffle and an anti-entropy round.
         match network.check_invariant(topology.victim, 6 * MINUTE) {
             Ok(took) => times.push(took),
@@ -95,10 +102,42 @@ fn generated_topologies_hold_the_invariant() {
     check_generated(1..=6);
 }
 
+/// Returns a topology from its sites, each with the bootstrap peers of each of its hosts.
+fn written(is_chain: bool, victim: Id, sites: &[(Gateway, &[&[Id]])]) -> Topology {
+    let hosts = sites.iter().enumerate().flat_map(|(site, (_, hosts))| {
+        hosts.iter().map(move |it| Host { site, bootstrap: it.to_vec() })
+    });
+    let hosts = hosts.collect();
+    let sites = sites.iter().map(|it| Site { gateway: it.0, range: 0 }).collect();
+    Topology { sites, hosts, is_chain, has_relay: false, victim }
+}
+
 /// In these, a node's table is read before its own first sync has ended.
 #[test]
 fn first_table_reaches_neighbours_that_synced_earlier() {
-    [241, 340, 497].into_iter().for_each(|seed| check_generated(seed..=seed));
+    use Gateway::{ConeNat, Firewall, ForwardedPort, Open, SymmetricNat};
+    #[rustfmt::skip]
+    let cases = [
+        (241, 50, written(true, 20, &[
+            (ForwardedPort, &[&[1]]), (Open, &[&[2]]), (ForwardedPort, &[&[3]]),
+            (ForwardedPort, &[&[], &[2]]), (Open, &[&[3]]), (Firewall, &[&[5, 7]]),
+            (Open, &[&[], &[7]]), (Firewall, &[&[8, 12], &[7, 11]]), (Open, &[&[], &[]]),
+            (ConeNat, &[&[11, 14]]), (Open, &[&[15]]), (ForwardedPort, &[&[], &[15]]),
+            (Firewall, &[&[15], &[15, 19]]), (Open, &[&[20]]), (Open, &[&[]]),
+        ])),
+        (340, 50, written(false, 12, &[
+            (Open, &[&[1], &[], &[0]]), (Firewall, &[&[5], &[], &[], &[8, 7], &[4], &[0, 5]]),
+            (ConeNat, &[&[0, 10], &[], &[9]]), (SymmetricNat, &[&[2]]), (Firewall, &[&[0], &[1]]),
+            (SymmetricNat, &[&[19], &[1, 19, 17], &[18], &[], &[]]), (SymmetricNat, &[&[2]]),
+        ])),
+        (497, 2000, written(false, 16, &[
+            (ForwardedPort, &[&[13], &[12], &[1]]), (ConeNat, &[&[13, 4], &[]]),
+            (Firewall, &[&[13], &[13]]), (Firewall, &[&[14], &[14]]),
+            (SymmetricNat, &[&[14], &[11], &[0]]), (Open, &[&[], &[], &[0], &[13]]),
+            (ConeNat, &[&[14]]), (SymmetricNat, &[&[0]]), (ConeNat, &[&[15], &[13, 12]]),
+        ])),
+    ];
+    check_all(cases.into_iter());
 }
 
 #[test]

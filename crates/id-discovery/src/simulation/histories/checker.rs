@@ -1,9 +1,12 @@
 //! Judges the lists and events of all hosts by the guarantees in docs/reference/failure-detection.md.
 
 mod readers;
+mod refusals;
+mod totals;
 
 use std::{sync::Arc, time::Duration};
 
+pub(super) use self::totals::Totals;
 use super::{
     cluster::Cluster,
     history::{Fault, History, OPERATOR},
@@ -54,6 +57,7 @@ pub(super) enum Broken {
     WrongList,
     FalseDeparture,
     ShortAnswer,
+    Refusal,
     DeadReturned,
     Replay,
     Traffic,
@@ -77,6 +81,9 @@ struct Checker<'a> {
     /// By observer, then by subject.
     pairs: Vec<Vec<Pair>>,
     readers: Vec<readers::Reader>,
+    refusals: refusals::Refusals,
+    /// Present if the history is being scored.
+    score: Option<totals::Score>,
     checked_views: Vec<Option<Arc<View>>>,
     died_at: Vec<Option<Duration>>,
     awake_since: Vec<Option<Duration>>,
@@ -90,29 +97,42 @@ struct Checker<'a> {
 }
 
 /// Runs a history, and returns the first broken guarantee.
-pub(super) fn check(history: &History) -> Verdict {
-    check_with(history, Bounds::DOCUMENTED)
-}
-
-/// Like [`check`], with other bounds.
 pub(super) fn check_with(history: &History, bounds: Bounds) -> Verdict {
-    let n = history.layout.len();
-    let mut checker = Checker {
-        cluster: Cluster::new(history),
-        pairs: vec![vec![Pair::default(); n]; n],
-        readers: vec![readers::Reader::new(n); n],
-        checked_views: vec![None; n],
-        died_at: vec![None; n],
-        awake_since: vec![None; n],
-        fit_since: vec![None; n],
-        isolated_since: vec![None; n],
-        longest_isolation: vec![Duration::ZERO; n],
-        bounds,
-    };
-    checker.run().map_err(|(broken, what)| (broken, format!("at {:?}, {what}", checker.now())))
+    Checker::new(history, bounds).verdict()
 }
 
-impl Checker<'_> {
+/// Checks a history by the documented bounds, and also returns the history's totals for the scorecard.
+pub(super) fn score(history: &History) -> (Totals, Verdict) {
+    let mut checker = Checker::new(history, Bounds::DOCUMENTED);
+    checker.score = Some(totals::Score::default());
+    let verdict = checker.verdict();
+    (checker.totals(), verdict)
+}
+
+impl<'a> Checker<'a> {
+    fn new(history: &'a History, bounds: Bounds) -> Self {
+        let n = history.layout.len();
+        Self {
+            cluster: Cluster::new(history),
+            pairs: vec![vec![Pair::default(); n]; n],
+            readers: vec![readers::Reader::new(n); n],
+            refusals: refusals::Refusals::new(n),
+            score: None,
+            checked_views: vec![None; n],
+            died_at: vec![None; n],
+            awake_since: vec![None; n],
+            fit_since: vec![None; n],
+            isolated_since: vec![None; n],
+            longest_isolation: vec![Duration::ZERO; n],
+            bounds,
+        }
+    }
+
+    fn verdict(&mut self) -> Verdict {
+        self.run().map_err(|(broken, what)| (broken, format!("at {:?}, {what}", self.now())))?;
+        self.refusals.verdict.clone()
+    }
+
     fn now(&self) -> Duration {
         self.cluster.network.now
     }
@@ -147,6 +167,7 @@ impl Checker<'_> {
         while self.now() < end {
             if self.cluster.tick() {
                 self.update_truth();
+                self.update_components();
             }
             for id in 0..self.pairs.len() {
                 if self.awake_since[id].is_some() {
@@ -156,6 +177,8 @@ impl Checker<'_> {
                     self.track_isolation(id);
                 }
             }
+            self.check_refusals();
+            self.score_tick();
             (0..self.pairs.len()).try_for_each(|id| self.check_dead(id))?;
         }
         Ok(())
@@ -171,8 +194,11 @@ impl Checker<'_> {
         let moves =
             self.cluster.history.steps.iter().filter(|it| it.fault == Fault::Move && it.at == now);
         let moved: Vec<_> = moves.flat_map(|it| it.hosts.clone()).collect();
+        let History { steps, layout, .. } = self.cluster.history;
+        let has_revoked = steps.iter().any(|it| it.fault == Fault::Revoke && it.at <= now);
         let is_up = |id: Id| {
             self.cluster.is_awake(id)
+                && !(has_revoked && layout.stubborn.contains(&id))
                 && !self.is_revoked(id, OPERATOR)
                 && (self.bounds.is_strict || network.faults[id].n_processes_per_cpu == 0)
         };
@@ -232,12 +258,13 @@ impl Checker<'_> {
     /// Returns, for each host, whether it has stayed reachable from `id`: some path of possible
     /// connections to it has existed without interruption for the recovery time.
     fn reachable(&self, id: Id) -> Vec<bool> {
-        self.reachable_from(vec![id])
+        self.reachable_from(vec![id], RECOVERY)
     }
 
-    fn reachable_from(&self, mut open: Vec<Id>) -> Vec<bool> {
+    /// Returns the hosts to which a path from one of `open` has existed for `time`.
+    fn reachable_from(&self, mut open: Vec<Id>, time: Duration) -> Vec<bool> {
         let has_held = |from: Id, to: Id| {
-            self.pairs[from][to].dialable_since.is_some_and(|since| self.now() >= since + RECOVERY)
+            self.pairs[from][to].dialable_since.is_some_and(|since| self.now() >= since + time)
         };
         let mut is_reached = vec![false; self.pairs.len()];
         while let Some(from) = open.pop() {
@@ -268,6 +295,9 @@ impl Checker<'_> {
         for (kind, peer) in events.iter().filter_map(kind_of) {
             let of = self.cluster.id(&peer.id);
             let is_departure = matches!(kind, "lost" | "left");
+            if is_departure || kind == "suspect" {
+                self.score_alarm(id, of);
+            }
             let is_false = is_departure
                 && reachable.get_or_insert_with(|| self.reachable(id))[of]
                 && !self.was_blocked([id, of]);

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The interval at which hosts read their nodes' views and events.
-const TICK: Duration = Duration::from_millis(100);
+pub(super) const TICK: Duration = Duration::from_millis(100);
 
 /// The timeout of a request for a keyring.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,10 +67,13 @@ impl<'a> Cluster<'a> {
                 secrets: Secrets::new(
                     first.nodes[id].key,
                     wanted,
-                    [operator.public()].into(),
+                    BTreeSet::from_iter(
+                        (!history.layout.stubborn.contains(&id)).then(|| operator.public()),
+                    ),
                     Default::default(),
                 ),
                 rng: StdRng::seed_from_u64(history.seed ^ (id as u64) << 32),
+                is_patient: history.layout.patient.contains(&id),
                 process: None,
             }
         };

@@ -1,6 +1,8 @@
-//! Histories of faults: their description, a seeded generator, and smaller variants for shrinking.
+//! Histories of faults: their description, seeded generators, and smaller variants for shrinking.
 
-use std::{collections::HashSet, fmt, time::Duration};
+mod text;
+
+use std::{collections::HashSet, time::Duration};
 
 use id_harness::topology::Topology;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
@@ -51,7 +53,7 @@ impl Fault {
     }
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Step {
     pub(super) at: Duration,
     pub(super) fault: Fault,
@@ -93,6 +95,10 @@ pub(super) struct Layout {
     /// The hosts that model an earlier release. They neither send nor understand roster updates,
     /// and do not hand their links over to the topic of a new secret.
     pub(super) earlier: Vec<Id>,
+    /// The hosts that trust no operator, and so cannot follow a change of the secret.
+    pub(super) stubborn: Vec<Id>,
+    /// The hosts with a laptop's failure timeout of ten minutes.
+    pub(super) patient: Vec<Id>,
 }
 
 impl Layout {
@@ -104,6 +110,8 @@ impl Layout {
             bootstrap: (0..n).map(|id| [0][..id.min(1)].to_vec()).collect(),
             undialable: HashSet::new(),
             earlier: Vec::new(),
+            stubborn: Vec::new(),
+            patient: Vec::new(),
         }
     }
 
@@ -127,7 +135,7 @@ impl Layout {
             sites: topology.hosts.iter().map(|host| host.site).collect(),
             bootstrap: topology.hosts.iter().map(|host| host.bootstrap.clone()).collect(),
             undialable: pairs.filter(|(from, to)| !topology.can_dial(*from, *to)).collect(),
-            earlier: Vec::new(),
+            ..Self::open(n)
         }
     }
 
@@ -200,6 +208,37 @@ impl History {
         let n_dead = rng.random_range(n / 3..=n * 2 / 3);
         let crash = Step::new(60.0, Fault::Crash, (0..n).sample(rng, n_dead), 0.0);
         Self { steps: vec![crash], ..history }
+    }
+
+    /// Returns a history of an office's routine, which the other generators rarely or never
+    /// produce: a host is away while another dies, or a member cannot follow a revocation.
+    pub(super) fn routine(seed: u64) -> Self {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let (n, at) = (rng.random_range(5..=12), rng.random_range(60.0..100.0));
+        let hosts = (OPERATOR + 1..n).sample(rng, 3);
+        let (mut layout, mut rules) = (Layout::open(n), Rules::Roster);
+        let revoke = Step::new(at + 15.0, Fault::Revoke, [hosts[0]], 0.0);
+        let absence = |fault| {
+            vec![
+                Step::new(at, fault, [hosts[1]], 30.0),
+                Step::new(at + 2.0, Fault::Crash, [hosts[2]], 0.0),
+            ]
+        };
+        let steps = match seed % 6 {
+            0 => absence(Fault::Stop),
+            1 => absence(Fault::Cut),
+            2 => [absence(Fault::Crash), vec![revoke]].concat(),
+            3 => [absence(Fault::Pause), vec![revoke]].concat(),
+            4 => {
+                layout.patient = vec![hosts[1]];
+                vec![Step::new(at, Fault::Cut, [hosts[1]], 0.0), revoke]
+            }
+            _ => {
+                (layout.stubborn, rules) = (vec![hosts[1]], Rules::Secret);
+                vec![revoke]
+            }
+        };
+        Self { seed, rules, layout, steps }
     }
 
     pub(super) fn of_size(seed: u64, is_large: bool) -> Self {
@@ -281,17 +320,6 @@ impl History {
         }
         all.retain(|history| !history.steps.is_empty());
         all
-    }
-}
-
-impl fmt::Display for History {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}, {} hosts, {}", self.rules, self.layout.len(), self.layout.name)?;
-        for Step { at, fault, hosts, until } in &self.steps {
-            write!(f, "; {at:?} {fault:?} {hosts:?}")?;
-            until.iter().try_for_each(|until| write!(f, " until {until:?}"))?;
-        }
-        Ok(())
     }
 }
 

@@ -12,6 +12,7 @@ use rand::{RngExt, rngs::StdRng};
 use crate::{
     core::{
         AccessList, KeyringHint, PeerEvent, View,
+        failure_detector::FailureTimeout,
         keyring::{Secrets, SigningKeys},
         membership::{Event, News, floor_without_record},
         overlay::{Input, Source},
@@ -33,6 +34,7 @@ pub(super) struct Host {
     pub(super) params: NodeParams,
     pub(super) secrets: Secrets,
     pub(super) rng: StdRng,
+    pub(super) is_patient: bool,
     pub(super) process: Option<Process>,
 }
 
@@ -91,6 +93,10 @@ impl Host {
         network.launch(self.id, Release::Current, params, &seeds);
         self.step(Input::Restrict(restrictions.into()), network);
         self.step(Event::AccessChanged(Arc::default()).into(), network);
+        if self.is_patient {
+            let timeout = FailureTimeout::new(Duration::from_secs(600)).expect("in range");
+            self.step(Input::FailureTimeout(timeout), network);
+        }
         for peer in self.remembered() {
             self.step(Input::Found { peer, source: Source::Remembered }, network);
         }

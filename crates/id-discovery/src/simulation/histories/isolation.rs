@@ -5,6 +5,7 @@
 
 use std::{ops::Range, time::Duration};
 
+use id_harness::known_faults::KnownFaults;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
@@ -46,14 +47,18 @@ fn find_wrong_answer(history: &History) -> Option<String> {
         let Some(view) = host.view().filter(|_| now >= history.steps[0].at) else { continue };
         doubt = host.listing(now).doubt();
         if doubt.is_none() && view.entries.len() < history.layout.len() - 1 {
-            return Some(format!("at {now:?}, a complete list has {} peers", view.entries.len()));
+            return Some(format!("a complete list has {} peers, at {now:?}", view.entries.len()));
         }
     }
     doubt.map(|it| format!("in the end, the node is {it}"))
 }
 
 fn check_isolations(seeds: Range<u64>) {
-    let failure = |it: History| Some(format!("SEED={} {}: {it}", it.seed, find_wrong_answer(&it)?));
+    let known = KnownFaults::of("isolations");
+    let failure = |it: History| {
+        let what = known.judge(it.seed, find_wrong_answer(&it).map_or(Ok(()), Err)).err()?;
+        Some(format!("SEED={} {what}\n{it}", it.seed))
+    };
     let failures: Vec<_> = seeds.map(generate).filter_map(failure).collect();
     assert!(failures.is_empty(), "{} histories fail: {failures:#?}", failures.len());
 }

@@ -9,7 +9,7 @@ use id_proto::{
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
-    check_case, check_seeds,
+    check, check_case, check_sweep,
     cluster::Cluster,
     history::{Fault, History, Layout, OPERATOR, Rules, Step},
     seeds_by_hand,
@@ -155,7 +155,7 @@ fn with_new_secret(seed: u64) -> History {
 }
 
 fn check_handovers(seeds: Range<u64>) {
-    check_seeds(seeds, with_new_secret);
+    check_sweep("handovers", check, seeds, with_new_secret);
 }
 
 #[test]

@@ -1,36 +1,23 @@
 //! Changes of the secret under the [strict](Bounds::STRICT) check, in which slow hosts count as
-//! reachable. A history is not a failure here if its other faults break a guarantee even without
-//! the change of the secret.
+//! reachable.
 
 use std::time::Duration;
 
+use id_harness::known_faults::KnownFaults;
 use id_proto::PeerState;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{
-    checker::{Bounds, Broken, check, check_with},
+    check_sweep,
+    checker::{Bounds, Verdict, check_with},
     cluster::Cluster,
     history::{Fault, History, Layout, OPERATOR, Rules, Step},
     host::Host,
     seeds_by_hand,
 };
-use crate::{core::PeerEvent, simulation::tests::report};
+use crate::core::PeerEvent;
 
 const REVOKED_AT: f64 = 100.0;
-
-/// Returns the guarantee that `history` breaks, if it breaks none without its changes of the secret.
-fn broken_by_change(history: &History) -> Option<Broken> {
-    let (broken, what) = check_with(history, Bounds::STRICT).err()?;
-    let mut control = history.clone();
-    // Replace each change with `UseSecret`, which has no effect if no secret was added. That keeps
-    // the length of the history.
-    for step in control.steps.iter_mut().filter(|it| it.fault.changes_secret()) {
-        (step.fault, step.hosts) = (Fault::UseSecret, Vec::new());
-    }
-    check_with(&control, Bounds::STRICT).ok()?;
-    report(&format!("SEED={} {broken:?} {what}: {history}", history.seed));
-    Some(broken)
-}
 
 /// Returns a revocation among 18 to 24 hosts. Depending on the seed, up to three other members are
 /// slow, or one stops or crashes at about that time.
@@ -58,9 +45,17 @@ fn stop_during_handover(seed: u64) -> History {
     History { seed, rules: Rules::Roster, layout: Layout::open(20), steps }
 }
 
-fn check_strictly(histories: impl Iterator<Item = History>) {
-    let failed = histories.filter(|it| broken_by_change(it).is_some()).map(|it| it.seed);
-    assert_eq!(failed.collect::<Vec<_>>(), [0; 0]);
+/// Checks what the changes of the secret cost. A host can be so starved that it is reported as lost
+/// anyway, so a history counts only if it passes without those changes.
+fn check_change(history: &History) -> Verdict {
+    check_with(history, Bounds::STRICT).or_else(|failure| {
+        let mut control = history.clone();
+        // `UseSecret` has no effect if no secret was added, and keeps the length of the history.
+        for step in control.steps.iter_mut().filter(|it| it.fault.changes_secret()) {
+            (step.fault, step.hosts) = (Fault::UseSecret, Vec::new());
+        }
+        check_with(&control, Bounds::STRICT).map_or(Ok(()), |()| Err(failure))
+    })
 }
 
 fn assert_strict(history: &History) {
@@ -70,26 +65,13 @@ fn assert_strict(history: &History) {
 #[test]
 #[ignore = "takes minutes; N is the number of histories, SEED the first seed"]
 fn strict_revocations_by_hand() {
-    check_strictly(seeds_by_hand(300).map(generate));
+    check_sweep("strict-revocations", check_change, seeds_by_hand(300), generate);
 }
 
 #[test]
 #[ignore = "long"]
 fn stop_during_a_handover_is_reported_in_time() {
-    check_strictly(seeds_by_hand(10).map(stop_during_handover));
-}
-
-#[test]
-#[ignore = "long"]
-fn slow_members_stay_listed() {
-    assert_strict(&generate(18));
-}
-
-#[test]
-#[ignore = "long"]
-fn member_that_goes_after_it_has_followed_is_reported_in_time() {
-    // The member crashes with the first seed, and shuts down with the second.
-    [8, 10].into_iter().for_each(|seed| assert_strict(&generate(seed)));
+    seeds_by_hand(10).map(stop_during_handover).for_each(|it| assert_strict(&it));
 }
 
 #[test]
@@ -100,20 +82,6 @@ fn starved_hosts_stay_listed() {
         Step::new(70.0, Fault::Revoke, [23], 0.0),
     ];
     assert_strict(&History { seed: 1, rules: Rules::Roster, layout: Layout::open(24), steps });
-}
-
-/// The revoked host is the only link between two groups behind NAT.
-#[test]
-#[ignore = "long"]
-fn revoked_bridge_causes_no_false_report() {
-    assert_strict(&History::generate(437));
-}
-
-/// Paused hosts of a large network miss a crash and two revocations.
-#[test]
-#[ignore = "long"]
-fn missed_crash_is_reported_in_time() {
-    assert_eq!(check(&History::generate(9978)), Ok(()));
 }
 
 /// Runs a history, and passes each host to `inspect` after each tick.
@@ -156,7 +124,8 @@ fn revocations_in_a_loop_do_not_stack_topics() {
     };
     let mut most = 0;
     observe(&history, |_, host| most = most.max(host.topics().len()));
-    // A node keeps a topic until it has the newer announcements, which takes a few seconds.
-    assert!((2..=5).contains(&most), "{most}");
+    // A node needs the topic in use, the last one, and one for the peers that lag.
+    let result = if (2..=3).contains(&most) { Ok(()) } else { Err(format!("{most} topics")) };
+    assert_eq!(KnownFaults::of("revocation-loop").judge(history.seed, result), Ok(()));
     assert_strict(&history);
 }

@@ -26,6 +26,8 @@ use crate::core::{
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 const LEASE: u64 = 5 * DAY;
+const CLOCK_ERRORS: [i64; 4] =
+    [3 * DAY as i64, -3 * DAY as i64, 2920 * DAY as i64, -1825 * DAY as i64];
 const HUB: usize = 0;
 const LAPTOP: usize = 1;
 const SERVER: usize = 2;
@@ -134,15 +136,20 @@ impl<'a> History<'a> {
         self.machines.iter_mut().for_each(|it| it.tick(self.now));
     }
 
-    fn replace_invitation(&mut self) {
-        self.invitation.key = SecretKey::from_bytes(&self.rng.random());
+    fn invite(&mut self, n_days: u64) {
         let invite = RosterChange::Invite {
             key: self.invitation.key.public(),
             name: Some("web".to_owned()),
-            valid_secs: self.rng.random_range(5..90) * DAY,
+            valid_secs: n_days * DAY,
             lease_secs: Some(LEASE as u32),
         };
         assert!(self.machines[HUB].change(&invite, self.now));
+    }
+
+    fn replace_invitation(&mut self) {
+        self.invitation.key = SecretKey::from_bytes(&self.rng.random());
+        let n_days = self.rng.random_range(5..90);
+        self.invite(n_days);
         for worker in WORKERS {
             // Two thirds of the workers get the new invitation. The others keep using their old one
             // for as long as they can.
@@ -202,12 +209,10 @@ impl<'a> History<'a> {
 
     /// Sets the clock of one machine, or of all, to a wrong time. Then corrects it, and lets 70 s
     /// pass.
-    fn misdate(&mut self, only: Option<usize>) {
+    fn misdate(&mut self, only: Option<usize>, error: i64) {
         self.exchange();
         self.coverage.clock_errors += 1;
-        let errors = [3 * DAY as i64, -3 * DAY as i64, 2920 * DAY as i64, -1825 * DAY as i64];
-        let (error, invitations) =
-            (*errors.choose(&mut self.rng).unwrap(), self.open_invitations());
+        let invitations = self.open_invitations();
         self.note(format!("the clock of {only:?} is wrong by {} days", error / DAY as i64));
         for (error, secs) in [(error, 1), (0, 70)] {
             let machines = self.machines.iter_mut().enumerate();
@@ -246,7 +251,8 @@ impl<'a> History<'a> {
             27..30 => self.damage(any),
             30..33 => {
                 rule = "rule 4: a clock error costs no membership";
-                self.misdate(Some(any).filter(|it| it % 3 > 0));
+                let error = *CLOCK_ERRORS.choose(&mut self.rng).unwrap();
+                self.misdate(Some(any).filter(|it| it % 3 > 0), error);
             }
             33 => self.machines[LAPTOP].back_up(),
             34 => self.coverage.restores += usize::from(self.machines[LAPTOP].restore(self.now)),
@@ -330,9 +336,53 @@ fn run(seeds: impl Iterator<Item = u64>) {
 
 #[test]
 fn members_stay_for_a_year() {
-    // With seed 630, all clocks are wrong on two days in a row. With seed 688, a wrong clock shows
-    // a lease as ended, but not yet for long enough to drop its record.
-    run((0..20).chain([630, 688]));
+    run(0..20);
+}
+
+/// Lets a worker run beyond its invitation, so that it cannot return after a lapse. Then applies
+/// `faults`, and checks that the worker stays a member for two more leases.
+fn check_worker_outlasts(faults: impl Fn(&mut History<'_>)) {
+    let mut coverage = Coverage::default();
+    let history = &mut History::new(0, &mut coverage);
+    let run_for = |history: &mut History<'_>, n_days| {
+        for _ in 0..2 * n_days {
+            history.wait(DAY / 2);
+            history.exchange();
+            let is_member = history.members().contains(&history.machines[WORKERS.start].id());
+            history.require(is_member, "rule 4: a clock error costs no membership", WORKERS.start);
+        }
+    };
+    history.wait(600);
+    history.invitation.key = SecretKey::from_bytes(&[77; 32]);
+    history.invite(1);
+    history.add_worker(WORKERS.start);
+    run_for(history, 3);
+    faults(history);
+    run_for(history, 2 * LEASE / DAY);
+}
+
+#[test]
+fn lease_outlasts_wrong_clocks_on_two_days_in_a_row() {
+    for errors in CLOCK_ERRORS.iter().flat_map(|a| CLOCK_ERRORS.map(|b| [*a, b])) {
+        check_worker_outlasts(|history| {
+            for error in errors {
+                history.misdate(None, error);
+                history.wait(DAY);
+                history.exchange();
+            }
+        });
+    }
+}
+
+#[test]
+fn lease_outlasts_a_clock_that_shows_it_ended_but_keeps_its_record() {
+    for only in [Some(WORKERS.start), None] {
+        check_worker_outlasts(|history| {
+            let worker = history.machines[WORKERS.start].id();
+            let end = history.roster().member(&worker, history.now).unwrap().expires.unwrap();
+            history.misdate(only, (end - history.now + 60) as i64);
+        });
+    }
 }
 
 #[test]

@@ -50,13 +50,13 @@ impl Checker<'_> {
                     None => {}
                 }
             }
+            // A client with only one secret is told the number of peers under other secrets.
+            missing.retain(|peer| whole.entry(&self.cluster.key(*peer)).is_none());
             if missing.is_empty() {
                 continue;
             }
-            // A client with only one secret also sees the number of peers under other secrets, and
-            // so knows that its list is incomplete.
-            let omits_peers = secret.is_some_and(|tag| whole.omitted_in(tag).next().is_some());
-            if host.listing(self.now()).doubt().is_some() || omits_peers {
+            let is_changing = secret.is_some_and(|tag| whole.is_changing_for(tag, &[]));
+            if host.listing(self.now()).doubt().is_some() || is_changing {
                 self.readers[id].checked = None;
                 continue;
             }
@@ -84,6 +84,6 @@ impl Checker<'_> {
         let routes = &self.readers[id].routes;
         let has_held =
             |peer: &Id| routes[*peer].is_some_and(|since| self.now() >= since + RECOVERY);
-        self.reachable_from((0..routes.len()).filter(has_held).chain([id]).collect())
+        self.reachable_from((0..routes.len()).filter(has_held).chain([id]).collect(), RECOVERY)
     }
 }
