@@ -7,6 +7,7 @@
 mod age;
 mod alerts;
 mod cluster;
+mod comebacks;
 mod crawls;
 mod dht;
 mod diagnoses;
@@ -230,6 +231,8 @@ const SINGLE: &[Scenario] = &[
     alone(Release, "revocations-3-of-19",      19, NONE,          &|it| truth::churn::revocations(it, 3), "3 revocations among 19, each of which is a handover"),
     s(Bench,   "revocations-20-of-30",         30, NONE,          &|it| truth::churn::revocations(it, 20), "the same among 30, who saturate two cores, and then suspect each other"),
     s(Ci,      "readers",                      7,  NONE,          &|it| readers::history(it, 2, Work::Mixed), "all surfaces are read during revocations, restarts and faults: short answers that claim success"),
+    s(Ci,      "readers-beside-the-dead",      6,  NONE,          &readers::absences::beside_the_dead, "a node restarts, and is cut off, while other machines die: surfaces that it refuses for too long"),
+    s(Ci,      "readers-beside-a-laggard",     5,  within(20),    &readers::absences::beside_a_laggard, "a laptop sleeps during a revocation: a new ticket gets a list, with a warning"),
     alone(Ci,  "readers-19",                   19, NONE,          &|it| readers::history(it, 2, Work::Revocations), "the same during two handovers of a large network"),
     alone(Release, "readers-mixed-19",         19, NONE,          &|it| readers::history(it, 2, Work::Mixed), "the same with restarts and faults"),
     alone(Release, "readers-20-revocations",   20, NONE,          &|it| readers::history(it, 20, Work::Revocations), "the same during 20 revocations among 20"),
@@ -255,6 +258,12 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "age-wrong-clock",              4,  within(60),    &age::wrong_clock,                  "two clocks jump by days and years: all rosters are whole after the correction"),
     s(Ci,      "age-renumbered",               3,  within(60),    &age::renumbered,                   "a member misses a revocation and a renumbering of the LAN: it has the new secret"),
     s(Ci,      "age-guest",                    3,  NONE,          &age::guest,                        "an expired guest is marked and refused by allow=@*, and a dead member is reported after 100 days"),
+    s(Ci,      "comeback-invitation",   3,  NONE,          &comebacks::closed_invitation,      "a guest is off while its invitation is revoked and its lease lapses: it stays out"),
+    s(Ci,      "comeback-advice",              3,  NONE,          &comebacks::advice,                 "the operator follows the advice of `members` about a former member: it stays out"),
+    s(Ci,      "comeback-keyring",             3,  NONE,          &|it| comebacks::damaged_keyring(it, Roster), "a keyring is zeroed after a revocation, and the flags have the old secret: it is refused"),
+    s(Ci,      "comeback-keyring-shared",      3,  NONE,          &|it| comebacks::damaged_keyring(it, SharedSecret), "the same without a roster"),
+    s(Ci,      "comeback-stand-in",            4,  within(100),   &comebacks::stand_in,               "a server's restored stand-in loses power: the server is listed again"),
+    s(Ci,      "comeback-operator-clock",      4,  NONE,          &comebacks::operator_clock,         "the only operator revokes while its clock is years ahead: a valid invitation stays open"),
     s(Ci,      "age-container",                2,  NONE,          &age::container,                    "`join` as process 1, with a long paste, a long name, and a directory in place of its file"),
     s(Ci,      "roster-names",                 4,  NONE,          &roster::names,                     "a holder of the secret takes the name of a forgotten member: commands that accept it"),
     s(Ci,      "roster-adoption",              5,  NONE,          &roster::adoption,                  "a network with a shared secret adopts a roster while a member is off: members that are lost"),
@@ -307,6 +316,7 @@ const SINGLE: &[Scenario] = &[
     alone(Ci,  "service-revoked",              3,  within(2),     &services::revoked,                 "a member is revoked: its open connections end"),
     alone(Ci,  "service-dns-distant",          2,  NONE,          &services::dns::distant_member,    "the first query for a member at a round trip of 840 ms: empty answers"),
     s(Ci,      "service-dns",                  4,  NONE,          &services::dns::records,            "dig, dnsmasq and HAProxy with the manual's recipes; false addresses are omitted"),
+    s(Ci,      "service-dns-restart",          4,  NONE,          &services::dns::restart,            "HAProxy's node restarts beside a dead instance: rounds of requests that miss a healthy one"),
     s(Ci,      "service-ssh-relay",            2,  OPEN,          &|it| ssh::copy(it, Path::Relay, 5), "OpenSSH and rsync copy 5 MB through a relay"),
     s(Ci,      "relayed-pairs",                5,  speed(1),      &hubs::all_pairs,                   "all pairs of NATs, also without UDP, use ssh, ping, get, crawls and libraries: the slowest first byte"),
     s(Ci,      "relayed-direct",               3,  speed(3),      &|it| hubs::direct(it, 6),          "two ordinary NATs with a hub: the path is direct"),

@@ -17,18 +17,18 @@ use crate::{network::Nat, report::Finding, world::World};
 const HUB: usize = 1;
 
 /// Returns `members --json` on `host`, which is printed whatever the exit code.
-fn roster(world: &World, host: usize) -> Result<Value> {
+pub(super) fn roster(world: &World, host: usize) -> Result<Value> {
     Ok(serde_json::from_str(&world.cli(host, &["members", "--json"])?.0).unwrap_or_default())
 }
 
 /// Returns the entry of `member` in the roster of `host`, or null.
-fn entry(world: &World, host: usize, member: usize) -> Result<Value> {
+pub(super) fn entry(world: &World, host: usize, member: usize) -> Result<Value> {
     let (roster, id) = (roster(world, host)?, world.id(member)?);
     let mut members = roster["members"].as_array().into_iter().flatten();
     Ok(members.find(|it| it["node_id"] == id).cloned().unwrap_or_default())
 }
 
-fn await_members(world: &World, host: usize, members: &[usize]) -> Result<()> {
+pub(super) fn await_members(world: &World, host: usize, members: &[usize]) -> Result<()> {
     members.iter().try_for_each(|member| {
         let what = format!("host {host} has {member} as a member that is up");
         until(&what, || Ok(entry(world, host, *member)?["state"] == "up"))
@@ -36,7 +36,7 @@ fn await_members(world: &World, host: usize, members: &[usize]) -> Result<()> {
 }
 
 /// Runs `id-cli` on `host`, and returns its stderr.
-fn cli_stderr(world: &World, host: usize, args: &[&str]) -> Result<String> {
+pub(super) fn cli_stderr(world: &World, host: usize, args: &[&str]) -> Result<String> {
     Ok(String::from_utf8(world.cli_command(host, args).output()?.stderr)?)
 }
 
@@ -46,12 +46,12 @@ fn shell_output(world: &World, host: usize, script: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn set_clocks(world: &World, offset: &str) -> Result<()> {
+pub(super) fn set_clocks(world: &World, offset: &str) -> Result<()> {
     (1..=world.n_hosts()).try_for_each(|host| world.set_clock(host, offset))
 }
 
 /// Fills files of the data directory with zeros, as a power cut may.
-fn zero(world: &World, host: usize, files: &[&str]) -> Result<()> {
+pub(super) fn zero(world: &World, host: usize, files: &[&str]) -> Result<()> {
     let mut paths = files.iter().map(|it| world.data_dir(host).join(it));
     Ok(paths.try_for_each(|path| fs::write(&path, vec![0; fs::read(&path)?.len()]))?)
 }

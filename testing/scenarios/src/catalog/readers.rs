@@ -3,7 +3,9 @@
 //!
 //! The invariant is that an answer that claims success lists every database host. These hosts are
 //! listed before the queries begin, and stay up and reachable. An answer that omits one is called
-//! short.
+//! short. On the other side, no surface may be refused for long while its node has no fault.
+
+pub(super) mod absences;
 
 use std::{
     ops::Range,
@@ -13,10 +15,11 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Result, ensure};
+use id_harness::known_faults::KnownFaults;
 
 use super::{
     roster::{await_agreement, until},
@@ -72,6 +75,12 @@ const SURFACES: [(&str, &str); 9] = [
 static STEP: Mutex<&str> = Mutex::new("the start");
 
 const ISOLATION: &str = "the isolation";
+/// The steps in which the faulty host is off or isolated.
+const FAULTS: [&str; 4] = ["the restart", "the crash", ISOLATION, "the recovery"];
+
+/// How long a surface may be refused without a break. Origin: the longest wait that a healthy
+/// network causes is that of a ticket while a new topic fills.
+const MAX_REFUSAL: Duration = Duration::from_secs(10);
 
 fn step() -> &'static str {
     *STEP.lock().unwrap_or_else(PoisonError::into_inner)
@@ -90,7 +99,8 @@ pub(crate) enum Work {
     Mixed,
 }
 
-/// Counts the answers that claim success but omit a database.
+/// Counts the answers that claim success but omit a database, and the surfaces that are refused for
+/// too long.
 pub(crate) fn history(world: &mut World, n_revocations: usize, work: Work) -> Result<Finding> {
     let databases = FAULTY_HOST + 1..world.n_hosts();
     start_network(world, databases.clone())?;
@@ -127,11 +137,14 @@ pub(crate) fn history(world: &mut World, n_revocations: usize, work: Work) -> Re
     let lists = lists(world)?.split_off(n_earlier);
     let mut n_all = lists.iter().filter(|it| n_missing(it, &names) > 0).count();
     let mut note = format!("Discovery: {} different lists, {n_all} short", lists.len());
-    for Reader { label, n_complete, n_refused, short, .. } in threads.iter().flatten() {
+    for Reader { label, n_complete, n_refused, short, longest_refusal, .. } in
+        threads.iter().flatten()
+    {
         let n_short = short.len();
         note += &format!("\n{label}: {n_complete} complete, {n_refused} refused, {n_short} short");
+        note += &format!("; refused for at most {longest_refusal:.1?}");
         short.iter().take(3).for_each(|it| note += &format!("\n  {it}"));
-        n_all += n_short;
+        n_all += n_short + usize::from(*longest_refusal > MAX_REFUSAL);
     }
     Ok(Finding::count(n_all).noting(note))
 }
@@ -210,11 +223,13 @@ struct Reader<'a> {
     label: String,
     script: Command,
     names: &'a [String],
-    /// Whether this is the faulty host's DNS server, which returns only addresses that it can
-    /// reach. It may find them all unreachable before its node counts as isolated.
-    omits_unreachable: bool,
+    host: usize,
+    surface: &'static str,
     n_complete: usize,
     n_refused: usize,
+    /// Since when all reads were refused although the host had no fault, and the longest such time.
+    refused_since: Option<Instant>,
+    longest_refusal: Duration,
     /// What the last read has printed on stderr.
     messages: String,
     /// A description of each short answer.
@@ -225,7 +240,7 @@ impl<'a> Reader<'a> {
     fn new(
         world: &World,
         host: usize,
-        (surface, script): (&str, &str),
+        (surface, script): (&'static str, &str),
         names: &'a [String],
     ) -> Self {
         // The readers share the processors with the nodes, so they run at a lower priority.
@@ -239,7 +254,10 @@ impl<'a> Reader<'a> {
             label,
             script,
             names,
-            omits_unreachable: host == FAULTY_HOST && surface == "DNS",
+            host,
+            surface,
+            refused_since: None,
+            longest_refusal: Duration::ZERO,
             n_complete: 0,
             n_refused: 0,
             messages: String::new(),
@@ -257,11 +275,21 @@ impl<'a> Reader<'a> {
     }
 
     fn record(&mut self) -> Result<()> {
-        let began = step();
-        match self.read()?.map(|it| n_missing(&it, self.names)) {
+        let (began, start) = (step(), Instant::now());
+        let n_missing = self.read()?.map(|it| n_missing(&it, self.names));
+        let has_fault = self.host == FAULTY_HOST && FAULTS.contains(&step());
+        self.refused_since =
+            (n_missing.is_none() && !has_fault).then(|| self.refused_since.unwrap_or(start));
+        let refused_for = self.refused_since.map(|it| it.elapsed()).unwrap_or_default();
+        self.longest_refusal = self.longest_refusal.max(refused_for);
+        let is_known = || {
+            let case = format!("{} during {}", self.surface, step());
+            has_fault && KnownFaults::of("readers").judge(case, Err("short".to_owned())).is_ok()
+        };
+        match n_missing {
             None => self.n_refused += 1,
             Some(0) => self.n_complete += 1,
-            Some(_) if self.omits_unreachable && step() == ISOLATION => self.n_refused += 1,
+            Some(_) if is_known() => self.n_refused += 1,
             Some(n) => {
                 let (ended, said) = (step(), self.messages.trim());
                 self.short.push(format!("{n} missing, read from {began} to {ended}: {said}"));

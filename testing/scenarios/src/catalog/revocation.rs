@@ -34,7 +34,7 @@ impl Kind {
         }
     }
 
-    fn revoke(self, world: &World, by: usize, name: &str) -> Result<[String; 2]> {
+    pub(super) fn revoke(self, world: &World, by: usize, name: &str) -> Result<[String; 2]> {
         world.expect(by, &[self.command(), &[name, "--yes"]].concat(), 0)
     }
 

@@ -98,3 +98,26 @@ pub(crate) fn records(world: &mut World) -> Result<Finding> {
     ensure!(start.elapsed().as_secs() < 20, "HAProxy has waited for its default of 30 s");
     Ok(Finding::count(0))
 }
+
+/// The node behind the manual's HAProxy restarts, and the node of one instance does not return.
+/// Counts the rounds of requests that miss one of the other instances.
+pub(crate) fn restart(world: &mut World) -> Result<Finding> {
+    let _webs = [Web::start(world, 2)?, Web::start(world, 3)?, Web::start(world, 4)?];
+    office(world, &[DNS, WEB, WEB, WEB])?;
+    await_up(world, 1, 3)?;
+    write_recipe(world, "haproxy.cfg", "resolvers ")?;
+    let _proxy = world.start_shell(1, "exec haproxy -q -n 400 -f haproxy.cfg")?;
+    let served = |world: &World| served_by(world, 8000).unwrap_or_default();
+    until("HAProxy uses all instances", || Ok(served(world) == [2, 3, 4]))?;
+    world.stop(&[1])?;
+    world.kill(&[2, 3, 4]);
+    // The instances restart too, and so have no table that could decide about the dead one.
+    [2, 3, 1].into_iter().try_for_each(|host| super::restart(world, host))?;
+    let mut n_short = 0;
+    until("HAProxy drops the dead instance", || {
+        let hosts = served(world);
+        n_short += usize::from(!hosts.starts_with(&[2, 3]));
+        Ok(hosts == [2, 3])
+    })?;
+    Ok(Finding::count(n_short))
+}

@@ -1,0 +1,117 @@
+//! Bounds the time for which one missing machine keeps the readers of the others waiting.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use super::{DNS, FAULTY_HOST, HTTP, OPERATOR, Reader, SURFACES, n_missing};
+use crate::{
+    catalog::{
+        age::entry,
+        roster::{await_agreement, until},
+        standing::invitation,
+    },
+    report::Finding,
+    world::World,
+};
+
+const DATABASE: usize = 3;
+const PHONE: usize = 4;
+/// The machines that lose power, one in each round.
+const VICTIMS: [usize; 2] = [5, 6];
+
+/// The surfaces whose answer no missing machine can change.
+const UNAFFECTED: [&str; 3] = ["DNS", "/targets", "services"];
+/// How long these may be refused once the node lists the database. Origin: a join stays pending for
+/// 1.5 s, and the rest allows for a busy machine.
+const MAX_UNAFFECTED_WAIT: Duration = Duration::from_secs(6);
+/// How long a whole list may take. Origin: the manual's 10 s, with the same allowance.
+const MAX_LIST_WAIT: Duration = Duration::from_secs(15);
+
+fn start_office(world: &mut World, n: usize, flags_of_last: &[&str]) -> Result<()> {
+    world.start(OPERATOR, &[["init", "office"], HTTP].concat())?;
+    for host in FAULTY_HOST..=n {
+        let invitation = invitation(world, OPERATOR, &["--name", &format!("n{host:02}")])?;
+        let role = match host {
+            FAULTY_HOST => &DNS[..],
+            DATABASE => &["--tag=role=db", "--service=db=5432,check=none"],
+            _ if host == n => flags_of_last,
+            _ => &[],
+        };
+        world.start(host, &[&["join", &invitation], &HTTP[..], role].concat())?;
+    }
+    await_agreement(world, &world.running())
+}
+
+fn await_lost(world: &World, id: &str) -> Result<()> {
+    until("the crash is reported", || {
+        let gone = world.document(OPERATOR, &["peers", "--depth", "0"])?["gone"].clone();
+        Ok(gone.as_array().is_some_and(|all| all.iter().any(|it| it["node_id"] == id)))
+    })
+}
+
+/// A node is off while another machine dies and a third is revoked, and then cut off while a fourth
+/// dies. Counts the surfaces that take too long after each return.
+pub(crate) fn beside_the_dead(world: &mut World) -> Result<Finding> {
+    start_office(world, VICTIMS[1], &[])?;
+    let (names, mut late, mut note) = ([format!("n{DATABASE:02}")], 0, String::new());
+    Reader::new(world, FAULTY_HOST, SURFACES[5], &names).await_complete()?;
+    for (round, victim) in ["a restart", "an isolation"].into_iter().zip(VICTIMS) {
+        let (is_restart, id) = (victim == VICTIMS[0], world.id(victim)?);
+        if is_restart {
+            world.stop(&[FAULTY_HOST])?
+        } else {
+            world.cut(&[FAULTY_HOST])?
+        }
+        world.kill(&[victim]);
+        await_lost(world, &id)?;
+        let lists_database = |world: &World| {
+            let document: serde_json::Value = world.get(FAULTY_HOST, "/peers.json")?.parse()?;
+            anyhow::Ok(n_missing(&document["peers"].to_string(), &names) == 0)
+        };
+        if is_restart {
+            world.expect(OPERATOR, &["revoke", &format!("n{PHONE:02}")], 0)?;
+            world.start(FAULTY_HOST, &[])?;
+        } else {
+            until("the node is isolated", || Ok(!lists_database(world)?))?;
+            world.heal(&[FAULTY_HOST])?;
+        }
+        until("the node lists the database", || lists_database(world))?;
+        let start = Instant::now();
+        let mut surfaces = SURFACES;
+        surfaces.sort_by_key(|it| !UNAFFECTED.contains(&it.0));
+        for surface in surfaces {
+            Reader::new(world, FAULTY_HOST, surface, &names).await_complete()?;
+            let is_unaffected = UNAFFECTED.contains(&surface.0);
+            let bound = if is_unaffected { MAX_UNAFFECTED_WAIT } else { MAX_LIST_WAIT };
+            late += usize::from(start.elapsed() > bound);
+            note += &format!("\nafter {round}, {}: {:.1?}", surface.0, start.elapsed());
+        }
+    }
+    Ok(Finding::count(late).noting(note))
+}
+
+/// A laptop with a long failure timeout sleeps during a revocation. Measures how long a client with
+/// a new ticket takes to get a list.
+pub(crate) fn beside_a_laggard(world: &mut World) -> Result<Finding> {
+    let laptop = PHONE + 1;
+    start_office(world, laptop, &["--failure-timeout", "10m"])?;
+    world.cut(&[laptop])?;
+    let start = Instant::now();
+    world.expect(OPERATOR, &["revoke", &format!("n{PHONE:02}"), "--timeout", "1"], 3)?;
+    let names = [format!("n{DATABASE:02}")];
+    for surface in [SURFACES[7], SURFACES[8]] {
+        let mut reader = Reader::new(world, OPERATOR, surface, &names);
+        reader.await_complete()?;
+        let has_warned = reader.messages.contains("omits members that lack this secret (1)");
+        ensure!(has_warned || surface.0 != "ticket", "id-cli says {:?}", reader.messages);
+    }
+    let took = start.elapsed();
+    let output = world.shell(OPERATOR, &SURFACES[8].1.replace("tsv", "json")).output()?;
+    let document: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    ensure!(document["summary"]["omitted"] == 1, "the document hides the laptop: {document}");
+    ensure!(!entry(world, OPERATOR, laptop)?.is_null(), "the laptop is no member");
+    let [table, said] = world.expect(OPERATOR, &["peers"], 0)?;
+    ensure!(table.contains(&format!("n{laptop:02}")) && !said.contains("omits"), "{table}\n{said}");
+    Ok(Finding::took(took))
+}
