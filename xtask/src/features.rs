@@ -65,7 +65,10 @@ pub(crate) fn check_sets(project: &Project) -> Result<()> {
 pub(crate) fn check_alone(project: &Project) -> Result<()> {
     for package in published(project)? {
         let name = package["name"].as_str().context("package without a name")?;
-        capture(&mut project.cargo(["check", "--quiet", "--locked", "--package", name]))?;
+        let check = ["check", "--quiet", "--locked", "--package", name];
+        capture(&mut project.cargo(check))?;
+        // Tests add the features of their dependencies, so they are checked separately.
+        capture(project.cargo(check).arg("--tests"))?;
     }
     Ok(())
 }

@@ -8,9 +8,9 @@ use id_testbed::project::{Project, in_dir, line, pass};
 
 /// The parts of the release tier. Each should take at most an hour on two cores, with its builds.
 #[rustfmt::skip]
-const PARTS: [&str; 17] = [
+const PARTS: [&str; 20] = [
     "lab", "hostile", "compat", "own-lock-1", "own-lock-2",
-    "sweeps", "overloads", "histories-1", "histories-2",
+    "sweeps", "overloads", "handovers", "thousand", "histories-1", "histories-2", "store",
     "fuzz", "features", "targets", "examples",
     "archive", "debian", "libraries", "source",
 ];
@@ -100,8 +100,11 @@ impl Test {
 /// Returns the command that runs a part of the release tier.
 fn part(project: &Project, name: &str) -> Command {
     let mut cargo = project.cargo(["nextest", "run", "--run-ignored", "only"]);
-    if let "sweeps" | "overloads" = name {
+    if let "sweeps" | "overloads" | "handovers" | "thousand" = name {
         cargo.args(SIMULATOR).args(["--cargo-profile=simulation", "--profile", name]);
+    } else if name == "store" {
+        cargo.args(["--workspace", "--all-features", "--locked", "--test", "process"]);
+        cargo.args(["--profile", name]);
     } else {
         cargo.args(["--workspace", "--all-features", "--locked", "--test", "system"]);
         cargo.args(["--profile", "release", &format!("release::{name}::")]);
@@ -118,6 +121,21 @@ mod tests {
         for test in crate::system_tests::all() {
             let part = test.name().strip_prefix("release::").and_then(|it| it.split("::").next());
             assert!(part.is_none_or(|it| PARTS.contains(&it)), "{}", test.name());
+        }
+    }
+
+    #[test]
+    fn each_test_by_hand_is_in_a_part() {
+        let mut grep = in_dir(Command::new("git"), &Project::load().unwrap().root);
+        grep.args(["grep", "-hoE", r"fn \w+_by_hand\(\) \{", "--", "crates"]);
+        let found = id_testbed::project::capture(&mut grep).unwrap();
+        let parts = [include_str!("../../.config/nextest.toml"), include_str!("system_tests.rs")];
+        assert!(found.lines().count() > 0);
+        for name in found.lines().filter_map(|it| id_testbed::between(it, "fn ", "(")) {
+            assert!(
+                parts.iter().any(|it| it.contains(&format!("::{name}"))),
+                "no tier runs {name}"
+            );
         }
     }
 
