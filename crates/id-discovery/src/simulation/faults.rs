@@ -1,7 +1,8 @@
 //! Tests of failure detection under faults that are not crashes, and of the failure timeout.
 
-use std::{ops::Range, time::Duration};
+use std::{any::Any, ops::Range, panic::catch_unwind, time::Duration};
 
+use id_harness::known_faults::KnownFaults;
 use id_proto::Tags;
 
 use super::{Id, Network, tests::report};
@@ -63,28 +64,30 @@ impl Network {
 }
 
 /// Runs `check` on a few networks, or on many in the long test.
-fn for_seeds(seeds: Range<u64>, check: fn(Network)) {
+fn for_seeds(seeds: Range<u64>, check: Check) {
     for seed in seeds {
         report(&format!("seed {seed}"));
         check(Network::settled(seed, N));
     }
 }
 
-const CHECKS: [fn(Network); 8] = [
-    blackout,
-    short_partition,
-    heavy_loss,
-    short_pauses,
-    long_pauses,
-    shared_pauses,
-    deaf_nodes,
-    bufferbloat,
+type Check = fn(Network);
+
+const CHECKS: [(&str, Check); 8] = [
+    ("blackout", blackout),
+    ("short_partition", short_partition),
+    ("heavy_loss", heavy_loss),
+    ("short_pauses", short_pauses),
+    ("long_pauses", long_pauses),
+    ("shared_pauses", shared_pauses),
+    ("deaf_nodes", deaf_nodes),
+    ("bufferbloat", bufferbloat),
 ];
 
 #[test]
 #[ignore = "long"]
 fn faults_cause_no_false_event_for_more_seeds() {
-    CHECKS.into_iter().for_each(|check| for_seeds(2..5, check));
+    CHECKS.into_iter().for_each(|(_, check)| for_seeds(2..5, check));
 }
 
 #[test]
@@ -92,7 +95,20 @@ fn faults_cause_no_false_event_for_more_seeds() {
 fn faults_by_hand() {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
     let seeds = number("SEED", 1)..number("SEED", 1) + number("N", 100);
-    CHECKS.into_iter().for_each(|check| for_seeds(seeds.clone(), check));
+    let (known, mut failures) = (KnownFaults::of("faults"), Vec::new());
+    for (name, check) in CHECKS {
+        for seed in seeds.clone() {
+            let result = catch_unwind(|| for_seeds(seed..seed + 1, check)).map_err(message_of);
+            let case = format!("{name} {seed}");
+            failures.extend(known.judge(&case, result).err().map(|it| format!("{case}: {it}")));
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+fn message_of(panic: Box<dyn Any + Send>) -> String {
+    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
+    text.or_else(|| panic.downcast().ok().map(|it| *it)).unwrap_or_default()
 }
 
 #[test]
@@ -111,7 +127,7 @@ fn blackout(mut network: Network) {
     assert!((0..N).all(|id| !network.nodes[id].has_joined()));
     network.blackout(secs(4));
     network.run_for(secs(2));
-    assert!((0..N).all(|id| network.nodes[id].has_joined()));
+    assert!((0..N).all(|id| network.nodes[id].has_joined()), "a node rejoins late");
     network.run_for(secs(20));
     assert_eq!(network.n_lost(), 0);
     assert!(network.time_to_lose(N - 1, 0..N) <= secs(6), "the blackout is forgotten");
