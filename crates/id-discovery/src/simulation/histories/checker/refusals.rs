@@ -109,7 +109,7 @@ impl Checker<'_> {
             (0..self.pairs.len()).filter(|it| *it != id && self.pairs[id][*it].listed.is_none());
         self.refusals.changing_at >= since
             || missing.any(|peer| {
-                self.died_at[peer].is_none() && !self.is_revoked(peer, id)
+                self.died_at[peer].is_none_or(|at| at >= since) && !self.is_revoked(peer, id)
                     || self.refusals.listed_at[peer] >= since
             })
     }
