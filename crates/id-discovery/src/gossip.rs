@@ -54,7 +54,7 @@ pub(crate) use self::{
     app_topic::{AppTopics, Audience},
     notice::Notice,
     shared_connection::Topics,
-    swarm::TopicCommand,
+    swarm::{Listeners, TopicCommand},
 };
 use self::{
     link::End,
@@ -134,11 +134,12 @@ impl Topic {
         self.command(TopicCommand::Broadcast(message));
     }
 
-    /// Waits up to [`FLUSH_TIMEOUT`] until all earlier commands have been processed.
-    pub(crate) async fn flush(&mut self) {
+    /// Waits up to [`FLUSH_TIMEOUT`] until all earlier commands have been processed. Returns `None`
+    /// after that time.
+    pub(crate) async fn flush(&mut self) -> Option<Listeners> {
         let (done, flushed) = oneshot::channel();
         self.command(TopicCommand::Flush(done));
-        let _ = timeout(FLUSH_TIMEOUT, join(self.send_queued(), flushed)).await;
+        timeout(FLUSH_TIMEOUT, join(self.send_queued(), flushed)).await.ok()?.1.ok()
     }
 
     /// Leaves the topic and stops its task, within [`SHUTDOWN_TIMEOUT`].

@@ -75,9 +75,18 @@ pub(crate) enum TopicCommand {
     Ping(Vec<PublicKey>),
     Notify(PublicKey, Notice),
     /// Responds once all earlier commands have been processed.
-    Flush(oneshot::Sender<()>),
+    Flush(oneshot::Sender<Listeners>),
     /// Leaves the topic, and responds once the links are flushed.
     Leave(oneshot::Sender<()>),
+}
+
+/// Who would receive a broadcast.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listeners {
+    Nobody,
+    /// Nobody yet, but a link is open whose peer may already have accepted this node.
+    Pending,
+    Neighbours,
 }
 
 /// The kind of messages that a topic carries.
@@ -269,7 +278,16 @@ impl Swarm {
             }
             TopicCommand::Ping(peers) => self.step(Input::Ping(peers)),
             TopicCommand::Notify(peer, notice) => self.step(Input::Notify(peer, notice)),
-            TopicCommand::Flush(done) | TopicCommand::Leave(done) => drop(done.send(())),
+            TopicCommand::Flush(done) => drop(done.send(self.listeners())),
+            TopicCommand::Leave(done) => drop(done.send(())),
+        }
+    }
+
+    fn listeners(&self) -> Listeners {
+        match (self.mesh.neighbours().is_empty(), self.links.is_empty()) {
+            (false, _) => Listeners::Neighbours,
+            (true, false) => Listeners::Pending,
+            (true, true) => Listeners::Nobody,
         }
     }
 

@@ -502,10 +502,12 @@ impl Actor {
         self.imports.shutdown().await;
         self.publish_view(self.context.clock.now().mono);
         self.save_last().await;
+        if self.members().is_isolated() {
+            join_all(self.topics.iter_mut().map(JoinedTopic::finish_join)).await;
+        }
         self.step(Event::Leaving);
         self.write_due().await;
-        let has_listeners = !self.members().is_isolated();
-        join_all(self.topics.drain(..).map(|it| it.close(has_listeners))).await;
+        join_all(self.topics.drain(..).map(JoinedTopic::close)).await;
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures::StreamExt;
 use id_node::{
     Discovery,
-    id_client::id_proto::Network,
+    id_client::id_proto::{GossipMessage, Network},
     iroh::{address_lookup::memory::MemoryLookup, protocol::Router},
 };
 use iroh_gossip::{
@@ -48,6 +48,46 @@ async fn unknown_topic_does_not_stall_a_stock_peer() {
         // Closing the other topic's stream does not affect the shared one.
         drop(other);
         talk(&mut shared, &mut stock_shared).await;
+    })
+    .await;
+}
+
+/// A peer lists a node as soon as it accepts its join, so the leave must reach that peer even if
+/// the acceptance is still on its way.
+#[tokio::test]
+async fn leave_reaches_a_peer_that_is_accepting_the_join() {
+    lab(async |lab| {
+        let endpoint = lab.endpoint().await;
+        endpoint.set_alpns(vec![GOSSIP_ALPN.to_vec()]);
+        let gossip = Gossip::builder().spawn(endpoint.clone());
+        let topic = Network::public().gossip_topic().into();
+        let mut topic = gossip.subscribe(topic, Vec::new()).await.unwrap();
+        let id = Discovery::builder(lab.endpoint().await, Network::public());
+        let id = id.bootstrap([endpoint.addr()]).spawn().await.unwrap();
+        let _router = id.register(Router::builder(id.endpoint().clone())).unwrap().spawn();
+        let joining = async {
+            loop {
+                if let Ok(connection) = endpoint.accept().await.unwrap().await {
+                    // The join has been sent once the peer's first stream arrives.
+                    while connection.stats().frame_rx.stream == 0 {
+                        tokio::task::yield_now().await;
+                    }
+                    break connection;
+                }
+            }
+        };
+        let connection = awaited("the node dials", joining).await;
+        let hears_leave = async {
+            gossip.handle_connection(connection).await.unwrap();
+            loop {
+                if let Event::Received(it) = topic.next().await.unwrap().unwrap()
+                    && let Ok(GossipMessage::Leave(_)) = GossipMessage::decode(&it.content)
+                {
+                    break;
+                }
+            }
+        };
+        awaited("the leave arrives", async { futures::join!(id.leave(), hears_leave) }).await;
     })
     .await;
 }

@@ -4,14 +4,15 @@ use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use id_client::Client;
 use id_proto::{NetworkTag, Seed};
-use tokio::sync::watch;
+use iroh_gossip::api::Event as GossipEvent;
+use tokio::{sync::watch, time::timeout};
 use tracing::{info, warn};
 
 use super::{Actor, requests::Outcome};
 use crate::{
     bootstrap::{self, Channels},
     core::{Role, membership::TopicPlan, overlay::TopicOutput},
-    gossip::{self, Events, Notice, Topic, TopicCommand},
+    gossip::{self, Events, Listeners, Notice, Topic, TopicCommand},
     net::{Context, Evidence},
     rpc::{Responder, networks::Joined},
 };
@@ -20,6 +21,9 @@ use crate::{
 /// trips within a continent. A fixed delay is needed because iroh-gossip does not report when a
 /// message has been sent.
 const LEAVE_LINGER: Duration = Duration::from_millis(250);
+/// How long a leaving node waits for the response to its join. Origin: a round trip between
+/// continents, and a node must exit within 1.5 s.
+const JOIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The log target for messages about the node as a whole. It differs from this module's path, so
 /// that a log filter for the actor does not match these messages.
@@ -68,10 +72,21 @@ impl JoinedTopic {
         (0..events.len()).filter_map(|_| events.try_recv().ok()).collect()
     }
 
+    /// Waits for the response to a join that is under way. The peer may list this node already, and
+    /// would report it as lost if the leave were broadcast before the response arrives.
+    pub(super) async fn finish_join(&mut self) {
+        let (Some(topic), Some(events)) = (&mut self.gossip, &mut self.events) else { return };
+        if self.context.role == Role::Member && topic.flush().await == Some(Listeners::Pending) {
+            let is_up = |it: &_| matches!(it, gossip::Event::Gossip(GossipEvent::NeighborUp(_)));
+            let joined = async { while events.recv().await.is_some_and(|it| !is_up(&it)) {} };
+            let _ = timeout(JOIN_RESPONSE_TIMEOUT, joined).await;
+        }
+    }
+
     /// Sends the queued commands, and disconnects. A leave needs time to reach the neighbours.
-    pub(super) async fn close(self, has_listeners: bool) {
+    pub(super) async fn close(self) {
         if let Some(mut topic) = self.gossip {
-            topic.flush().await;
+            let has_listeners = topic.flush().await.is_none_or(|it| it == Listeners::Neighbours);
             if has_listeners && self.context.role == Role::Member {
                 tokio::time::sleep(LEAVE_LINGER).await;
             }
@@ -126,7 +141,7 @@ impl Actor {
             info!(target: LOG_TARGET, event = "network_left", network = %topic.tag(), "left the network of an old secret");
             topic.served.joined.leave();
             self.tasks.spawn(async move {
-                topic.close(true).await;
+                topic.close().await;
                 Outcome::Reported
             });
         }
