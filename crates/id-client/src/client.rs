@@ -11,6 +11,7 @@ pub(crate) mod names;
 mod paths;
 pub(crate) mod response;
 mod session;
+pub(crate) mod snapshot;
 mod states;
 mod tags;
 
@@ -33,7 +34,10 @@ pub use keyring::ToldKeyring;
 pub use response::Whoami;
 pub use session::Session;
 
-use self::dial::Sent;
+use self::{
+    dial::Sent,
+    snapshot::{TablePart, TableRequest},
+};
 use crate::{
     clock,
     crawl::RejectReason,
@@ -195,12 +199,56 @@ impl Client {
         session
     }
 
+    /// Returns the `open` connection to `peer` with this client's settings, or else dials.
+    pub(crate) async fn reconnect(
+        &self,
+        peer: &EndpointAddr,
+        open: Option<&Session>,
+    ) -> Result<Session, AskError> {
+        match open {
+            Some(open) => Ok(self.reuse(open)),
+            None => self.connect(peer.clone()).await,
+        }
+    }
+
+    fn reuse(&self, open: &Session) -> Session {
+        let mut session = self.over(open);
+        session.timeout = self.timeout;
+        session
+    }
+
+    /// Applies this client's timeout to several requests together.
+    pub(crate) async fn within_timeout<T>(
+        &self,
+        requests: impl Future<Output = Result<T, AskError>>,
+    ) -> Result<T, AskError> {
+        with_deadline(self.timeout, requests).await
+    }
+
     fn list_peers_of<F: Future<Output = Result<Session, AskError>> + Send + 'static>(
         &self,
         session: F,
         max_entries: u32,
     ) -> impl Stream<Item = Result<PeerEntry<SignedAnnouncement>, AskError>> + Send + 'static + use<F>
     {
+        let client = self.clone();
+        let entries = session.map_ok(move |session| {
+            let (me, network) = (client.endpoint.id(), &client.network);
+            let request = listing::request(network, session.proof, max_entries);
+            let first = session.request_pages(request, max_entries);
+            let first = listing::with_fallback(first, network, &session, max_entries);
+            let others = session.for_accepted_secrets(me, network);
+            client.verified(session, merged_tables::tables(first, others, max_entries))
+        });
+        entries.try_flatten_stream()
+    }
+
+    /// Returns the valid entries of `pages`, with the tags that the peer of `session` holds.
+    pub(crate) fn verified<P: Stream<Item = Result<PeersPage, AskError>> + Send + 'static>(
+        &self,
+        session: Session,
+        pages: P,
+    ) -> impl Stream<Item = Result<VerifiedEntry, AskError>> + Send + 'static + use<P> {
         let network_tags: Arc<[_]> = self.network.tags().into();
         let checker = Checker::new();
         let n_threads = checker.n_threads();
@@ -208,20 +256,11 @@ impl Client {
             let tags = network_tags.clone();
             checker.clone().run(move || check_entries(&page, tags)).map(Ok)
         };
-        let (me, network) = (self.endpoint.id(), self.network.clone());
-        let pages = session.map_ok(move |session| {
-            let request = listing::request(&network, session.proof, max_entries);
-            let first = session.request_pages(request, max_entries);
-            let first = listing::with_fallback(first, &network, &session, max_entries);
-            let others = session.for_accepted_secrets(me, &network);
-            let pages = merged_tables::tables(first, others, max_entries);
-            // `try_buffered` would yield an error before earlier pages that are still being
-            // verified.
-            let pages = pages.map_ok(check).map(|page| async { page?.await }).buffered(n_threads);
-            require_valid_entry(pages)
-                .and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok))
-        });
-        pages.try_flatten_stream().map_ok(|entries| stream::iter(entries).map(Ok)).try_flatten()
+        // `try_buffered` would yield an error before earlier pages that are still being verified.
+        let pages = pages.map_ok(check).map(|page| async { page?.await }).buffered(n_threads);
+        let pages = require_valid_entry(pages)
+            .and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok));
+        pages.map_ok(|entries| stream::iter(entries).map(Ok)).try_flatten()
     }
 
     /// Looks up a blob at `peer`; see [`Session::get_name`].
@@ -259,6 +298,14 @@ impl Transport for Client {
             Ok(stream::iter(reached).map(Ok).chain(pages.map_ok(Reply::Page)))
         };
         replies.try_flatten_stream().boxed()
+    }
+
+    fn table(
+        &self,
+        peer: EndpointAddr,
+        request: TableRequest,
+    ) -> BoxStream<'static, Result<TablePart, AskError>> {
+        self.request_table(peer, request)
     }
 
     fn complete_tags(

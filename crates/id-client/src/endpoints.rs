@@ -10,7 +10,10 @@ use tokio::sync::{Mutex, mpsc};
 use tracing::debug;
 
 use crate::{
-    client::Client,
+    client::{
+        Client,
+        snapshot::{TablePart, TableRequest},
+    },
     error::AskError,
     transport::{Reply, Transport},
 };
@@ -168,20 +171,40 @@ pub(crate) struct RotatingTransport {
     pub(crate) client: Client,
 }
 
+impl RotatingTransport {
+    /// Makes a request through the current endpoint, which stays open until the response ends.
+    fn leased<T: Send + 'static>(
+        &self,
+        request: impl FnOnce(Client) -> BoxStream<'static, Result<T, AskError>> + Send + 'static,
+    ) -> BoxStream<'static, Result<T, AskError>> {
+        let (endpoints, client) = (self.endpoints.clone(), self.client.clone());
+        let replies = async move {
+            let lease = endpoints.lease().await;
+            Ok(request(client.through(lease.endpoint.clone())).inspect(move |_| _ = &lease))
+        };
+        replies.try_flatten_stream().boxed()
+    }
+}
+
 impl Transport for RotatingTransport {
     fn list_peers(
         &self,
         peer: EndpointAddr,
         max_entries: u32,
     ) -> BoxStream<'static, Result<Reply, AskError>> {
-        let (endpoints, client) = (self.endpoints.clone(), self.client.clone());
-        let replies = async move {
-            let lease = endpoints.lease().await;
-            let client = client.through(lease.endpoint.clone());
-            let replies = Transport::list_peers(&client, peer, max_entries);
-            Ok(replies.inspect(move |_| _ = &lease))
-        };
-        replies.try_flatten_stream().boxed()
+        self.leased(move |client| Transport::list_peers(&client, peer, max_entries))
+    }
+
+    fn table(
+        &self,
+        peer: EndpointAddr,
+        request: TableRequest,
+    ) -> BoxStream<'static, Result<TablePart, AskError>> {
+        match request.session {
+            // An open connection belongs to the first endpoint.
+            Some(_) => self.client.request_table(peer, request),
+            None => self.leased(move |client| client.request_table(peer, request)),
+        }
     }
 
     fn complete_tags(

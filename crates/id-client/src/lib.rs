@@ -41,6 +41,8 @@
 #![forbid(unsafe_code)]
 
 mod address_policy;
+mod appraisal;
+mod baseline;
 mod client;
 mod clock;
 mod crawl;
@@ -92,6 +94,7 @@ pub use verdict::Verdict;
 pub mod advanced {
     pub use crate::{
         address_policy::AddressPolicy,
+        appraisal::Appraisal,
         client::{MAX_ENTRIES, Pong, Session, ToldKeyring, Whoami},
         crawl::{
             Agreement, Alone, Answer, Ask, Crawl, CrawlState, DialOutcome, Dialled, FailStage,

@@ -25,11 +25,11 @@ pub use self::peer_list::{PeerInfo, PeerList};
 use self::{
     fallback::{Candidates, select_fallbacks},
     location::Location,
-    table::{Scope, Table},
+    table::Table,
 };
 use crate::{
     Hubs, PeerStatus, SecretSwitch, StopReason, Verdict,
-    client::Client,
+    client::{Client, snapshot::Scope},
     clock::{Instant, timeout},
     crawl::{CrawlReport, Crawler, Limits},
     error::{AskError, FailKind},
@@ -135,7 +135,7 @@ impl Target {
     /// that of an isolated or revoked node does. Fails with [`FailKind::Busy`] if an endpoint keeps
     /// calling more than once a second.
     pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<SignedAnnouncement>, AskError> {
-        let Table { peers, verdict, n_omitted, .. } = self.table(endpoint, Scope::Present).await?;
+        let Table { peers, verdict, n_omitted, .. } = self.table(endpoint, Scope::Standing).await?;
         crate::verdict::warn_of_omitted(n_omitted);
         match verdict {
             Verdict::Complete => Ok(peers),
@@ -147,14 +147,14 @@ impl Target {
     /// Returns the present and the gone peers, and whether that list is complete. Waits for up to
     /// 20 s while the node's table is filling. If a ticket names several nodes, one with a complete
     /// list is preferred. After an initial burst, a node's rate limit allows each endpoint one call
-    /// every two seconds, and more frequent calls are delayed.
+    /// a second, and more frequent calls are delayed.
     ///
     /// # Errors
     ///
     /// Fails if no node responds, and with [`FailKind::NotMember`] if the nodes are in another network or
     /// have changed their secret.
     pub async fn list(&self, endpoint: &Endpoint) -> Result<PeerList, AskError> {
-        self.table(endpoint, Scope::WithGone).await.map(PeerList::new)
+        self.table(endpoint, Scope::States).await.map(PeerList::new)
     }
 
     /// Crawls the network from the node. [`Crawler`] has more options, and reports progress.
@@ -233,7 +233,7 @@ impl Target {
         let mut best = None;
         loop {
             let result = match candidates.first_responding().await {
-                Ok((_, node)) => {
+                Ok(node) => {
                     Table::read(node, scope, JOIN_TIMEOUT.saturating_sub(started.elapsed())).await
                 }
                 Err(error) => return best.unwrap_or(Err(error)),

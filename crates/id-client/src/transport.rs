@@ -2,11 +2,17 @@
 
 use std::time::Duration;
 
-use futures::{future::BoxFuture, stream::BoxStream};
+use futures::{TryStreamExt, future::BoxFuture, stream::BoxStream};
 use id_proto::{PeersPage, SignedAnnouncement};
 use iroh::{EndpointAddr, TransportAddr, endpoint::Connection};
 
-use crate::error::AskError;
+use crate::{
+    client::{
+        MAX_ENTRIES,
+        snapshot::{TablePart, TableRequest},
+    },
+    error::AskError,
+};
 
 /// A way to request peer tables. [`crate::Client`] implements it over iroh.
 pub trait Transport: Send + Sync + 'static {
@@ -20,6 +26,17 @@ pub trait Transport: Send + Sync + 'static {
         peer: EndpointAddr,
         max_entries: u32,
     ) -> BoxStream<'static, Result<Reply, AskError>>;
+
+    /// Like [`Self::list_peers`], for transports that can serve the options of `request`. The
+    /// default ignores them.
+    #[doc(hidden)]
+    fn table(
+        &self,
+        peer: EndpointAddr,
+        _request: TableRequest,
+    ) -> BoxStream<'static, Result<TablePart, AskError>> {
+        Box::pin(self.list_peers(peer, MAX_ENTRIES).map_ok(TablePart::Reply))
+    }
 
     /// Requests the [missing tags](SignedAnnouncement::missing_tags) of `announcements` from `peer`,
     /// and returns the announcements with the sets that it holds. The transport enforces a deadline.

@@ -1,16 +1,13 @@
 //! Decides whether a list of peers is complete.
-//!
-//! A node's standing is read before and after its table, since it may change in between.
 
-use std::{fmt, pin::pin, time::Duration};
+use std::{fmt, time::Duration};
 
-use futures::{StreamExt, stream::FuturesUnordered};
-use id_proto::{Network, NetworkTag, SignedAnnouncement, StatusReport, iroh_base::EndpointAddr};
+use id_proto::{Network, NetworkTag, StatusReport, iroh_base::EndpointAddr};
 use serde::{Serialize, Serializer, ser::SerializeStruct};
 
 use crate::{
-    AskError, Client, CrawlReport, CrawledPeer, FailKind, MAX_ENTRIES, PeerStatus, Session,
-    Standing, StandingState, StopReason,
+    AskError, Client, CrawlReport, FailKind, Session, Standing, StandingState,
+    appraisal::{Appraisal, Seeds},
     clock::{self, Instant, sleep},
 };
 
@@ -25,7 +22,7 @@ const SECRET_SWITCH_TIMEOUT: Duration = Duration::from_secs(4);
 const PRE_CRAWL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of a crawl's start nodes whose standing is requested. Origin: a guess. A single
 /// start node with a complete list suffices.
-const MAX_CHECKED_SEEDS: usize = 8;
+pub(crate) const MAX_CHECKED_SEEDS: usize = 8;
 
 /// The verdict on a list of peers.
 ///
@@ -74,84 +71,15 @@ impl Verdict {
         seeds: &[EndpointAddr],
         first: Option<&StartNode>,
     ) -> Self {
-        let (verdict, n_omitted) = Self::of_crawl_with_omitted(report, client, seeds, first).await;
+        let seeds = Seeds { report, client, seeds, first, reports: None };
+        let Appraisal { verdict, n_omitted, .. } = seeds.appraise().await;
         warn_of_omitted(n_omitted);
         verdict
     }
 
-    /// Like [`Self::of_crawl`]. Also returns the number of members that a complete list omits,
-    /// because they lack the client's secret.
-    #[doc(hidden)]
-    pub async fn of_crawl_with_omitted(
-        report: &CrawlReport,
-        client: &Client,
-        seeds: &[EndpointAddr],
-        first: Option<&StartNode>,
-    ) -> (Self, u64) {
-        let crawled = seeds.iter().enumerate().filter_map(|(rank, seed)| {
-            let at = report.peers.binary_search_by_key(&seed.id, |it| it.node_id).ok()?;
-            let peer = &report.peers[at];
-            let is_empty = peer.status == PeerStatus::Answered && peer.rejected.is_empty();
-            (peer.told.is_some() && peer.has_valid_entry() || is_empty)
-                .then_some((rank, seed, peer))
-        });
-        let judged = crawled.take(MAX_CHECKED_SEEDS).map(|(rank, seed, peer)| async move {
-            (rank, Self::of_seed(report, (seed, peer), client, first.filter(|_| rank == 0)).await)
-        });
-        let (mut judged, mut others) = (judged.collect::<FuturesUnordered<_>>(), Vec::new());
-        while let Some((rank, Reading { verdict, n_omitted, .. })) = judged.next().await {
-            if verdict.is_complete() {
-                return (verdict, n_omitted);
-            }
-            others.push((rank, verdict));
-        }
-        let verdict = others.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, it)| it);
-        let unasked = || AskError::new(FailKind::Timeout, "no start node was queried");
-        (verdict.unwrap_or_else(|| Self::Failed(report.failure().unwrap_or_else(unasked))), 0)
-    }
-
-    async fn of_seed(
-        report: &CrawlReport,
-        (seed, peer): (&EndpointAddr, &CrawledPeer),
-        client: &Client,
-        before: Option<&StartNode>,
-    ) -> Reading {
-        let known = before.map(StartNode::verdict);
-        if let PeerStatus::Failed { kind, message } = &peer.status {
-            let doubt = known.filter(|it| it.standing().is_some());
-            return doubt.unwrap_or_else(|| Self::of_partial(AskError::new(*kind, message))).into();
-        }
-        let is_out_of_time =
-            matches!(report.stopped_by, Some(StopReason::Timeout | StopReason::Interrupted));
-        // A cached response was checked when it was saved, and its node may have stopped since.
-        let is_cached = peer.dialled.is_empty();
-        // A node may stop, or change its secret, during a long crawl. Its list is then still
-        // accepted if the node reported a complete table just before the crawl, and the list has at
-        // least as many peers as that table had.
-        let covers_complete_table = before.zip(peer.told).is_some_and(|(node, told)| {
-            node.reading.verdict.is_complete() && told.n_peers >= node.reading.table_size
-        });
-        let reading = match before {
-            Some(node) if is_out_of_time => node.reading.clone(),
-            Some(node) if node.session().is_some() || is_cached => node.read_again().await,
-            _ if is_out_of_time => {
-                Self::Failed(AskError::new(FailKind::Timeout, "the crawl was stopped")).into()
-            }
-            _ => StartNode::query(client, seed.clone()).await.reading,
-        };
-        match reading.verdict {
-            Self::Failed(_) if is_cached || covers_complete_table => {
-                let n_omitted = before.map_or(0, |it| it.reading.n_omitted);
-                Reading { n_omitted, ..Self::Complete.into() }
-            }
-            Self::Failed(error) => Self::Truncated(error).into(),
-            _ => reading,
-        }
-    }
-
     /// Returns the verdict on a listing that failed after its first entries. `Busy` then means that
     /// the table is still filling, because a rate limit would have refused the whole request.
-    fn of_partial(error: AskError) -> Self {
+    pub(crate) fn of_partial(error: AskError) -> Self {
         match error.kind {
             FailKind::Busy => Self::Doubtful(StandingState::Joining.because(error.message)),
             _ => Self::Truncated(error),
@@ -164,7 +92,7 @@ impl Verdict {
 pub(crate) struct Reading {
     pub(crate) verdict: Verdict,
     /// The number of peers in the table.
-    table_size: u64,
+    pub(crate) table_size: u64,
     /// The number of members that a complete list omits, because they lack the client's secret.
     pub(crate) n_omitted: u64,
 }
@@ -177,7 +105,7 @@ impl From<Verdict> for Reading {
 
 impl Reading {
     /// Reads the `status` of a node for a client in `network`.
-    fn of(status: StatusReport, network: &Network) -> Self {
+    pub(crate) fn of(status: StatusReport, network: &Network) -> Self {
         let count =
             |name: &str| status.counters.iter().find(|it| it.0 == name).map_or(0, |it| it.1);
         if count("secret_removed") > 0 {
@@ -278,7 +206,7 @@ impl SecretSwitch {
 pub struct StartNode {
     client: Client,
     session: Option<Session>,
-    reading: Reading,
+    pub(crate) reading: Reading,
 }
 
 impl StartNode {
@@ -336,33 +264,19 @@ impl StartNode {
         self.read_again().await.verdict
     }
 
-    async fn read_again(&self) -> Reading {
+    pub(crate) async fn read_again(&self) -> Reading {
         let Some(session) = self.session().filter(|_| self.reading.verdict.is_complete()) else {
             return self.reading.clone();
         };
         request_verdict(&self.client, session).await
     }
 
-    /// Returns the verified announcements of the node and its peers, and the verdict on them.
-    pub(crate) async fn list(&self) -> (Vec<SignedAnnouncement>, Reading) {
-        let mut peers = Vec::new();
-        let Some(session) = self.session() else { return (peers, self.reading.clone()) };
-        let mut entries = pin!(self.client.list_peers_over(session, MAX_ENTRIES));
-        while let Some(entry) = entries.next().await {
-            match entry {
-                Ok(entry) => peers.push(entry.announcement),
-                Err(error) if peers.is_empty() => return (peers, Verdict::Failed(error).into()),
-                Err(error) => return (peers, Verdict::of_partial(error).into()),
-            }
-        }
-        match self.read_again().await {
-            Reading { verdict: Verdict::Failed(it), .. } => (peers, Verdict::Truncated(it).into()),
-            reading => (peers, reading),
-        }
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
     }
 }
 
-async fn request_verdict(client: &Client, session: &Session) -> Reading {
+pub(crate) async fn request_verdict(client: &Client, session: &Session) -> Reading {
     match session.status().await {
         Ok(status) => Reading::of(status, client.network()),
         // Another implementation may serve only its table.

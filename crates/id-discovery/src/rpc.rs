@@ -17,6 +17,7 @@ pub(crate) mod operator;
 mod paths;
 mod revoked;
 mod secrets;
+mod snapshot;
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) mod synthetic;
 mod tags;

@@ -41,6 +41,8 @@ mod seed;
 #[cfg(feature = "service")]
 mod service;
 mod signed;
+#[cfg(feature = "service")]
+mod snapshot;
 mod state;
 #[cfg(feature = "service")]
 mod states;
@@ -98,6 +100,8 @@ pub use service::{
     ListPeersRequest, RpcRequest, StatesRequest, StatusRequest, SyncRequest, WhoamiRequest,
 };
 pub use signed::{Signed, Statement, Unverified};
+#[cfg(feature = "service")]
+pub use snapshot::{HeldAge, HeldParts, HeldTable, SnapshotItem, SnapshotRequest, TableHashes};
 pub use state::PeerState;
 #[cfg(feature = "service")]
 pub use states::StatedPeer;

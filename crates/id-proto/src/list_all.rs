@@ -30,9 +30,7 @@ impl ListAllPeersRequest {
         max_entries: u32,
         former: impl IntoIterator<Item = NetworkTag>,
     ) -> Self {
-        let mut former: Vec<_> = former.into_iter().map(|tag| tag.0).collect();
-        former.drain(..former.len().saturating_sub(MAX_FORMER_TAGS));
-        Self { proof, max_entries, former }
+        Self { proof, max_entries, former: newest_tags(former) }
     }
 
     /// Returns the tags of the removed secrets whose announcements the caller accepts.
@@ -41,7 +39,13 @@ impl ListAllPeersRequest {
     }
 }
 
-fn bounded_tags<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<[u8; 16]>, D::Error> {
+pub(crate) fn newest_tags(tags: impl IntoIterator<Item = NetworkTag>) -> Vec<[u8; 16]> {
+    let mut tags: Vec<_> = tags.into_iter().map(|tag| tag.0).collect();
+    tags.drain(..tags.len().saturating_sub(MAX_FORMER_TAGS));
+    tags
+}
+
+pub(crate) fn bounded_tags<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<[u8; 16]>, D::Error> {
     let tags = wire::bounded_list(from)?;
     if tags.len() > MAX_FORMER_TAGS {
         return Err(D::Error::custom("too many network tags"));

@@ -28,8 +28,8 @@ pub enum RpcResponse {
     /// The response to `Whoami`.
     Whoami(WhoamiResponse),
     /// One page of the response to `ListPeers`, `States`, `Forget`, `Keyring`, `ChangeSecrets`,
-    /// `Authenticate`, `Sync`, `Join`, `ChangeRoster`, `Tags`, `Reconcile`, `Paths`, `Routes` or
-    /// `ListAllPeers`. The request determines the type of the items.
+    /// `Authenticate`, `Sync`, `Join`, `ChangeRoster`, `Tags`, `Reconcile`, `Paths`, `Routes`,
+    /// `ListAllPeers` or `Snapshot`. The request determines the type of the items.
     Peers(PeersPage),
     /// The response to `Status`: an encoded [`StatusReport`].
     Status(ByteBuf),

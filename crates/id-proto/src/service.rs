@@ -23,6 +23,7 @@ use crate::{
     query::RpcResponse,
     reconcile::ReconcileRequest,
     roster::{BucketDigests, Summary},
+    snapshot::SnapshotRequest,
     tags_request::TagsRequest,
     wire,
 };
@@ -140,6 +141,9 @@ service! {
         /// Requests the peer table like `ListPeers`. The response also includes the peers that the
         /// server lists only under a removed secret, if the request has that secret's tag.
         ListAllPeers(ListAllPeersRequest) => mpsc,
+        /// Requests the table like `ListAllPeers`, without the entries that the caller holds, and
+        /// optionally with the status and the states of the same moment.
+        Snapshot(SnapshotRequest) => mpsc,
     }
 }
 

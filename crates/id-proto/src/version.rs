@@ -10,7 +10,7 @@ pub const META_ALPN: &[u8] = b"id/meta/1";
 ///
 /// The releases at commits 9d15a8b and a7b9fe7 support versions 1 to 4, and ec6c41b versions 1 to
 /// 6. All three report the program version 0.1.0. Release 0.1.1 adds versions 7 to 10,
-/// 0.1.2 version 11, and 0.1.5 versions 12 and 13.
+/// 0.1.2 version 11, 0.1.5 versions 12 and 13, and 0.1.6 version 14.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ProtocolVersion {
@@ -40,6 +40,8 @@ pub enum ProtocolVersion {
     V12 = 12,
     /// Adds `ListAllPeers`.
     V13 = 13,
+    /// Adds `Snapshot`.
+    V14 = 14,
 }
 
 impl ProtocolVersion {
@@ -58,6 +60,7 @@ impl ProtocolVersion {
         Self::V11,
         Self::V12,
         Self::V13,
+        Self::V14,
     ];
 
     /// Returns the number used in the response to `Whoami`.
@@ -123,6 +126,7 @@ pub const REGISTRY: &[WireEnum] = &[
             "Paths",
             "Routes",
             "ListAllPeers",
+            "Snapshot",
         ],
     },
     WireEnum {
@@ -166,4 +170,5 @@ pub const REGISTRY: &[WireEnum] = &[
         variants: &["Adopt", "Admit", "Invite", "Revoke", "AddOperator", "RemoveOperator"],
     },
     WireEnum { name: "SyncItem", variants: &["Header", "Record", "Keyring"] },
+    WireEnum { name: "SnapshotItem", variants: &["Held", "Age", "Status", "State"] },
 ];

@@ -10,6 +10,8 @@ mod paths;
 mod reconcile;
 #[path = "golden/roster.rs"]
 mod roster;
+#[path = "golden/snapshot.rs"]
+mod snapshot;
 #[path = "golden/tags.rs"]
 mod tags;
 #[expect(dead_code, reason = "titles and meanings are for the document")]
@@ -556,9 +558,17 @@ const CASES: &[Case] = &[
 ];
 
 fn cases() -> impl Iterator<Item = &'static Case> {
-    [CASES, roster::CASES, tags::CASES, reconcile::CASES, paths::CASES, list_all::CASES]
-        .into_iter()
-        .flatten()
+    [
+        CASES,
+        roster::CASES,
+        tags::CASES,
+        reconcile::CASES,
+        paths::CASES,
+        list_all::CASES,
+        snapshot::CASES,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 #[test]
@@ -629,7 +639,7 @@ fn rpc_request_has_same_bytes_as_released_enums() {
         assert_eq!((meta, later), expected);
         numbers.insert(number);
     }
-    assert!(numbers.into_iter().eq(0..26));
+    assert!(numbers.into_iter().eq(0..27));
 }
 
 #[test]

@@ -124,6 +124,8 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_PATHS,
             &vectors::REQUEST_ROUTES,
             &vectors::REQUEST_LIST_ALL_PEERS,
+            &vectors::REQUEST_SNAPSHOT,
+            &vectors::REQUEST_SNAPSHOT_HELD,
         ],
     },
     Decoder {
@@ -180,6 +182,18 @@ const DECODERS: &[Decoder] = &[
         variant_at: 0,
         wire_enum: "StatusReport",
         accepts: &[&vectors::STATUS],
+    },
+    Decoder {
+        decode: |bytes| id_proto::SnapshotItem::decode(bytes).map(drop),
+        limit: MAX_RESPONSE_LEN,
+        variant_at: 0,
+        wire_enum: "SnapshotItem",
+        accepts: &[
+            &vectors::SNAPSHOT_HELD,
+            &vectors::SNAPSHOT_AGE,
+            &vectors::SNAPSHOT_STATUS,
+            &vectors::SNAPSHOT_STATE,
+        ],
     },
     Decoder {
         decode: |bytes| IntroducersReport::decode(bytes).map(drop),

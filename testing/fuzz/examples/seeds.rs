@@ -13,8 +13,8 @@ use id_fuzz::{
     EXPLANATION, GATE, GOSSIP_FRAME, GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING, LEAVE,
     MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST, RESPONSE,
     ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE,
-    SERVICE_DECLARATION, SERVICE_MESSAGE, STATUS_REPORT, SYNC_RESPONSE, TAG_SET, TARGETS,
-    TARGETS_FILE, TICKET, Target,
+    SERVICE_DECLARATION, SERVICE_MESSAGE, SNAPSHOT_ITEM, STATUS_REPORT, SYNC_RESPONSE, TAG_SET,
+    TARGETS, TARGETS_FILE, TICKET, Target,
 };
 use id_node::untrusted::{mdns_answer, targets_file};
 use id_proto::{Network, iroh_base::SecretKey};
@@ -47,7 +47,15 @@ fn seeds() -> Vec<Seed> {
     seeds.extend(of(TAG_SET, &[&vectors::TAG_SET]));
     seeds.extend(of(ANNOUNCEMENT, &[&vectors::DIGEST_ANNOUNCEMENT]));
     seeds.extend(of(REQUEST, &[&vectors::REQUEST_TAGS, &vectors::REQUEST_RECONCILE]));
+    seeds.extend(of(REQUEST, &[&vectors::REQUEST_SNAPSHOT, &vectors::REQUEST_SNAPSHOT_HELD]));
     seeds.extend(of(RANGE_SUMMARY, &[&vectors::RANGE_SUMMARY]));
+    let items = [
+        &vectors::SNAPSHOT_HELD,
+        &vectors::SNAPSHOT_AGE,
+        &vectors::SNAPSHOT_STATUS,
+        &vectors::SNAPSHOT_STATE,
+    ];
+    seeds.extend(of(SNAPSHOT_ITEM, &items));
     seeds
 }
 

@@ -122,6 +122,8 @@ pub const TAG_SET: Target =
     Target::new("tag_set", id_proto::limits::MAX_TAG_SET_LEN, wire::tag_set);
 /// An item of the response to `Reconcile`.
 pub const RANGE_SUMMARY: Target = Target::new("range_summary", 16 * 13, wire::range_summary);
+/// An item of the preface of a response to `Snapshot`.
+pub const SNAPSHOT_ITEM: Target = Target::new("snapshot_item", 2048, wire::snapshot_item);
 /// A frame of HyParView or Plumtree, or a notice.
 pub const GOSSIP_FRAME: Target = Target::new("gossip_frame", 4096, gossip::frame);
 
@@ -161,5 +163,6 @@ pub const TARGETS: &[Target] = &[
     TARGETS_FILE,
     TAG_SET,
     RANGE_SUMMARY,
+    SNAPSHOT_ITEM,
     GOSSIP_FRAME,
 ];

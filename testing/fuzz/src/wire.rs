@@ -6,7 +6,7 @@ use id_proto::{
     About, BlobKey, BlobName, DecodeError, DiscoverReport, DiscoverRequest, ErrorCode, Explanation,
     GossipMessage, IntroducersReport, Leave, NameChange, NamedBlob, NamedFile, PeerAnnouncement,
     PeerEntry, RangeSummary, RpcRequest, RpcResponse, SecretChange, Signed, SignedAnnouncement,
-    SignedKeyring, StatedPeer, Statement, StatusReport, TagSet, Tags, Unverified,
+    SignedKeyring, SnapshotItem, StatedPeer, Statement, StatusReport, TagSet, Tags, Unverified,
     UnverifiedAnnouncement, UnverifiedLeave,
     iroh_base::{SecretKey, TransportAddr},
     limits::{
@@ -119,6 +119,14 @@ pub(crate) fn range_summary(bytes: &[u8]) -> Outcome {
         return Refused;
     };
     assert_eq!(RangeSummary::decode(&summary.encode()), Ok(summary));
+    Understood
+}
+
+pub(crate) fn snapshot_item(bytes: &[u8]) -> Outcome {
+    let Ok(item) = SnapshotItem::decode(bytes) else {
+        return Refused;
+    };
+    assert_eq!(SnapshotItem::decode(&item.encode()), Ok(item));
     Understood
 }
 

@@ -59,23 +59,22 @@ impl Client {
             async move {
                 let early = match connecting.into_0rtt() {
                     Ok(early) => early,
-                    Err(connecting) => return (connecting.await, None),
+                    Err(connecting) => return Ok((connecting.await?, None)),
                 };
                 let sending = send_over(IrpcConnection(early.clone()), request);
-                match tokio::join!(sending, early.handshake_completed()) {
-                    (response, Ok(ZeroRttStatus::Accepted(it))) => (Ok(it), Some(response)),
+                let (response, completed) = tokio::join!(sending, early.handshake_completed());
+                Ok(match completed? {
+                    ZeroRttStatus::Accepted(it) => (it, Some(response)),
                     // The peer rejected the session ticket.
-                    (_, Ok(ZeroRttStatus::Rejected(it))) => (Ok(it), None),
-                    (_, Err(error)) => (Err(error), None),
-                }
+                    ZeroRttStatus::Rejected(it) => (it, None),
+                })
             }
         };
         let finished = handshake(&self.endpoint, &peer, META_ALPN, &self.options(), finish).await;
-        let (connected, response) = finished.map_err(|error| failure::of_connect(&error))?;
-        let connected = match connected {
-            Ok(connection) => Ok(connection),
+        let (connected, response) = match finished.map_err(|error| failure::of_connect(&error))? {
+            Ok((connection, response)) => (Ok(connection), response),
             Err(error) => {
-                misdial::redial(&self.endpoint, id, META_ALPN, self.options(), error).await
+                (misdial::redial(&self.endpoint, id, META_ALPN, self.options(), error).await, None)
             }
         };
         let session = self.session(connected, proof)?;

@@ -95,6 +95,9 @@ fn closed_kind(close: &ConnectionClose) -> FailKind {
     let unknown_alpn = code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL);
     if TLS_ALERTS.contains(&u64::from(code)) && !unknown_alpn {
         FailKind::Handshake
+    } else if code == TransportErrorCode::INVALID_TOKEN {
+        // Only a node under load issues tokens.
+        FailKind::Busy
     } else {
         FailKind::Refused
     }

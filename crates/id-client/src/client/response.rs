@@ -191,6 +191,11 @@ impl<R: AsyncRead + Unpin, P: Page> Pages<R, P> {
         Self { response, rest: Rest::Wanted(max_entries as usize), page: PhantomData }
     }
 
+    /// Returns the reader, for a response that continues after the last page.
+    pub(crate) fn into_rest(self) -> ResponseReader<R> {
+        self.response
+    }
+
     /// Reads the next page, or `None` after the last.
     pub(crate) async fn next(&mut self) -> Result<Option<P>, AskError> {
         let n_left = match self.rest {

@@ -223,12 +223,23 @@ impl Session {
 
     async fn submit(self, request: DiscoverRequest) -> Result<DiscoverReport, AskError> {
         let n_submitted = request.items().count() as u64;
+        let submit = || {
+            let request = RpcRequest::Discover(request.clone());
+            self.with_deadline(async {
+                self.send_request(request).await?.discovered(n_submitted).await
+            })
+        };
+        self.while_busy(submit).await
+    }
+
+    /// Repeats `request` every second while the peer is busy, until the client's timeout.
+    pub(super) async fn while_busy<T, F: Future<Output = Result<T, AskError>>>(
+        &self,
+        request: impl Fn() -> F,
+    ) -> Result<T, AskError> {
         let deadline = Instant::now() + self.timeout;
         loop {
-            let request = RpcRequest::Discover(request.clone());
-            let response =
-                async { self.send_request(request).await?.discovered(n_submitted).await };
-            match self.with_deadline(response).await {
+            match request().await {
                 Err(AskError { kind: FailKind::Busy, .. })
                     if Instant::now() + BUSY_RETRY_DELAY < deadline =>
                 {

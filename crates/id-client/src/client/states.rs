@@ -6,12 +6,24 @@ use id_proto::{
 };
 
 use crate::{
-    client::{response::Pages, session::Session},
+    client::{Client, response::Pages, session::Session},
     error::{AskError, FailKind},
 };
 
 /// Most peers requested by `States`. Origin: four times as many as a node remembers.
-const MAX_STATES: u32 = 4096;
+pub(super) const MAX_STATES: u32 = 4096;
+
+impl Client {
+    /// Requests the states over an open `session`, within this client's timeout. Retries a busy
+    /// node, and returns `None` if its release has no states.
+    #[doc(hidden)]
+    pub async fn states_over(
+        &self,
+        session: &Session,
+    ) -> Result<Option<Vec<StatedPeer<SignedAnnouncement>>>, AskError> {
+        self.within_timeout(self.reuse(session).await_states()).await
+    }
+}
 
 impl Session {
     /// Requests the peers that the remote node suspects or considers departed.
@@ -56,14 +68,30 @@ impl Session {
                 peers.extend(checked(item?, &self.network_tags)?);
             }
         }
+        self.complete_states(&mut peers).await;
+        Ok(peers)
+    }
+
+    /// Attaches the large tags that the remote node holds for `peers`.
+    pub(super) async fn complete_states(&self, peers: &mut [StatedPeer<SignedAnnouncement>]) {
         self.try_complete_tags(peers.iter_mut().map(|it| &mut it.entry.announcement).collect())
             .await;
-        Ok(peers)
+    }
+
+    /// Like [`Self::states`], but retries a busy node until the client's timeout, and returns
+    /// `None` if the node's release has no states.
+    pub(crate) async fn await_states(
+        &self,
+    ) -> Result<Option<Vec<StatedPeer<SignedAnnouncement>>>, AskError> {
+        match self.while_busy(|| self.states()).await {
+            Err(error) if error.kind == FailKind::Unsupported => Ok(None),
+            states => states.map(Some),
+        }
     }
 }
 
 /// Decodes and verifies an item. Returns `None` for an unknown state or another network.
-fn checked(
+pub(super) fn checked(
     item: &[u8],
     network_tags: &[NetworkTag],
 ) -> Result<Option<StatedPeer<SignedAnnouncement>>, AskError> {

@@ -18,7 +18,10 @@ use iroh::EndpointAddr;
 
 pub use self::builder::Crawler;
 use crate::{
-    client::MAX_ENTRIES,
+    client::{
+        Session,
+        snapshot::{Report, Scope, TablePart, TableRequest},
+    },
     clock::{self, Instant, sleep, sleep_until},
     crawl::{
         concurrency::ConcurrencyController,
@@ -40,6 +43,10 @@ pub struct Crawl {
     state: CrawlState,
     past: Past,
     trusted: Option<PublicKey>,
+    /// The start nodes that are asked for a report on their table, and their reports.
+    reports: BTreeMap<PublicKey, Option<Report>>,
+    /// An open connection to a start node, until its first request.
+    session: Option<Session>,
     transport: Arc<dyn Transport>,
     /// One future for each request in flight, which yields its next step.
     in_flight: FuturesUnordered<BoxFuture<'static, Step>>,
@@ -105,6 +112,12 @@ impl Crawl {
     /// responses are not recorded again.
     pub fn take_answer(&mut self, peer: &PublicKey) -> Option<Answer> {
         self.state.take_answer(peer)
+    }
+
+    /// Takes the reports that [`Crawler::with_reports`] has requested.
+    pub(crate) fn take_reports(&mut self) -> BTreeMap<PublicKey, Report> {
+        let reports = std::mem::take(&mut self.reports).into_iter();
+        reports.filter_map(|(peer, report)| Some((peer, report?))).collect()
     }
 
     /// Runs the crawl to its end, and returns the report.
@@ -174,10 +187,16 @@ impl Crawl {
     }
 
     fn send(&mut self, peer: EndpointAddr, connect_timeout: Duration) {
+        let wanted = TableRequest {
+            scope: if self.reports.contains_key(&peer.id) { Scope::States } else { Scope::Entries },
+            baseline: self.state.baseline(),
+            session: self.session.take_if(|it| it.remote_id() == peer.id),
+        };
         let request = PendingRequest {
             peer: peer.id,
             addr: peer.clone(),
-            replies: self.transport.list_peers(peer, MAX_ENTRIES),
+            dials: wanted.session.is_none(),
+            replies: self.transport.table(peer, wanted),
             started: Instant::now(),
             is_reached: false,
             connected_by: clock::deadline(connect_timeout.min(self.ask_timeout)),
@@ -245,21 +264,35 @@ impl Crawl {
         }
     }
 
-    fn take_reply(&mut self, mut request: PendingRequest, reply: Option<Result<Reply, AskError>>) {
+    fn take_reply(
+        &mut self,
+        mut request: PendingRequest,
+        reply: Option<Result<TablePart, AskError>>,
+    ) {
         let from = request.peer;
         self.dialling.remove(&(request.started, from));
         match reply {
-            Some(Ok(Reply::Connected(route))) => {
+            Some(Ok(TablePart::Reply(Reply::Connected(route)))) => {
                 request.is_reached = true;
-                self.slow_dial.record(request.started.elapsed());
+                if request.dials {
+                    self.slow_dial.record(request.started.elapsed());
+                }
                 self.state.on_connected(from, route);
                 self.continue_request(request);
             }
-            Some(Ok(Reply::Paths(addrs))) => {
+            Some(Ok(TablePart::Reply(Reply::Paths(addrs)))) => {
                 self.state.on_paths(from, addrs);
                 self.continue_request(request);
             }
-            Some(Ok(Reply::Page(page))) => self.check(request, page),
+            Some(Ok(TablePart::Reply(Reply::Page(page)))) => self.check(request, page),
+            Some(Ok(TablePart::Held(entries))) => {
+                self.events.extend(self.state.on_held(from, &entries, clock::unix_secs()));
+                self.continue_request(request);
+            }
+            Some(Ok(TablePart::Report(report))) => {
+                self.reports.insert(from, Some(*report));
+                self.continue_request(request);
+            }
             Some(Err(error)) => {
                 self.pace.on_slot_freed();
                 self.recall(from, Some(error));

@@ -7,6 +7,7 @@ use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 use iroh::EndpointAddr;
 
 use crate::{
+    client::snapshot::TablePart,
     clock::{Instant, timeout},
     error::{AskError, FailKind},
     transport::Reply,
@@ -18,8 +19,10 @@ pub(super) struct PendingRequest {
     pub(super) peer: PublicKey,
     /// The dialled addresses.
     pub(super) addr: EndpointAddr,
-    pub(super) replies: BoxStream<'static, Result<Reply, AskError>>,
+    pub(super) replies: BoxStream<'static, Result<TablePart, AskError>>,
     pub(super) started: Instant,
+    /// Whether the request opens a connection, instead of using an open one.
+    pub(super) dials: bool,
     pub(super) is_reached: bool,
     pub(super) connected_by: Instant,
     pub(super) deadline: Instant,
@@ -28,7 +31,7 @@ pub(super) struct PendingRequest {
 /// An event of a request.
 pub(super) enum Step {
     /// The next reply, or `None` at the end of the response, and the request to continue.
-    Reply { request: PendingRequest, reply: Option<Result<Reply, AskError>> },
+    Reply { request: PendingRequest, reply: Option<Result<TablePart, AskError>> },
     /// A page was verified.
     Checked { request: PendingRequest, page: CheckedPage },
     /// The request for tags that follows a response has ended.
@@ -41,7 +44,11 @@ pub(super) enum Step {
 
 impl Step {
     pub(super) fn is_page(&self) -> bool {
-        matches!(self, Self::Checked { .. } | Self::Reply { reply: Some(Ok(Reply::Page(_))), .. })
+        matches!(
+            self,
+            Self::Checked { .. }
+                | Self::Reply { reply: Some(Ok(TablePart::Reply(Reply::Page(_)))), .. }
+        )
     }
 }
 

@@ -3,6 +3,7 @@
 mod cache;
 mod edges;
 mod entries;
+mod held;
 mod retry;
 mod tags;
 
@@ -21,7 +22,7 @@ use id_proto::{
 
 pub use entries::MAX_FORGED;
 
-use self::tags::MissingTags;
+use self::{held::BaselineCache, tags::MissingTags};
 use crate::{
     address_policy::AddressPolicy,
     crawl::{
@@ -88,6 +89,7 @@ pub struct CrawlState {
     /// Remaining capacity for entries of recorded responses.
     room_for_named: usize,
     missing_tags: MissingTags,
+    baseline: BaselineCache,
 }
 
 /// A request that the driver must send.
@@ -135,6 +137,7 @@ impl CrawlState {
             kept: BTreeMap::new(),
             room_for_named: 0,
             missing_tags: MissingTags::default(),
+            baseline: BaselineCache::default(),
         };
         seeds.into_iter().for_each(|seed| state.add_seed(seed));
         state

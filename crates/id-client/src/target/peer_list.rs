@@ -65,8 +65,9 @@ pub struct PeerInfo {
 }
 
 impl PeerList {
-    /// Combines a node's table with its peer states. If the two disagree, the table decides which
-    /// peers are present, because `verdict` applies to the table.
+    /// Combines a node's table with its peer states. They can disagree if the node's release
+    /// sends them separately. The table then decides which peers are present, because `verdict`
+    /// applies to it.
     pub(super) fn new(Table { peers: table, states, verdict, n_omitted }: Table) -> Self {
         let mut states: BTreeMap<_, _> =
             states.into_iter().map(|it| (it.entry.announcement.node_id, it)).collect();

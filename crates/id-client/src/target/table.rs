@@ -1,22 +1,24 @@
-//! A snapshot of a node's table, and the requests that read it.
+//! A snapshot of a node's table, and the request that reads it.
 
-use std::time::Duration;
+use std::{
+    future::ready,
+    pin::pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use futures::future::OptionFuture;
-use id_proto::{SignedAnnouncement, StatedPeer};
+use futures::{StreamExt, TryStreamExt};
+use id_proto::{SignedAnnouncement, StatedPeer, iroh_base::EndpointAddr};
 
-use crate::{AskError, FailKind, Session, StartNode, Verdict, clock::sleep};
+use crate::{
+    AskError, FailKind, Reply, StartNode, Verdict,
+    client::snapshot::{Report, Scope, TablePart, TableRequest},
+    clock::sleep,
+};
 
-/// Pause before retrying after a node's rate limit has refused the request for the table or for the
-/// states. Origin: the node allows one request a second, and the retry needs two.
+/// Pause before retrying after a node's rate limit has refused the request. Origin: the node allows
+/// one request a second, and one before protocol version 14 needs two.
 const RATE_LIMIT_DELAY: Duration = Duration::from_secs(2);
-
-/// The peers that a caller wants.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
-    Present,
-    WithGone,
-}
 
 pub(super) struct Table {
     pub(super) peers: Vec<SignedAnnouncement>,
@@ -30,38 +32,63 @@ pub(super) struct Table {
 impl Table {
     /// Waits for at most `time` while the table is filling, and reads it.
     pub(super) async fn read(
-        mut node: StartNode,
+        (addr, mut node): (EndpointAddr, StartNode),
         scope: Scope,
         time: Duration,
     ) -> Result<Self, AskError> {
         node.await_table(time).await;
-        let mut table = Self::request(&node, scope).await;
-        if scope == Scope::WithGone && table.is_rate_limited() {
-            sleep(RATE_LIMIT_DELAY).await;
-            table = Self::request(&node, scope).await;
-        }
-        match table.verdict {
-            Verdict::Failed(error) => Err(error),
-            _ => Ok(table),
-        }
-    }
-
-    /// Requests the table and the peer states concurrently. If they were requested one after the
-    /// other, a peer that joined or left in between could be missing from both responses.
-    async fn request(node: &StartNode, scope: Scope) -> Self {
-        let states = node.session().filter(|_| scope == Scope::WithGone).map(Session::states);
-        let ((peers, reading), states) = tokio::join!(node.list(), OptionFuture::from(states));
-        let (mut verdict, n_omitted) = (reading.verdict, reading.n_omitted);
-        let states = states.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
-            if verdict.is_complete() && error.kind != FailKind::Unsupported {
-                verdict = Verdict::Truncated(error);
+        match Self::request(&addr, &node, scope).await {
+            Err(error) if scope == Scope::States && error.kind == FailKind::Busy => {
+                sleep(RATE_LIMIT_DELAY).await;
+                Self::request(&addr, &node, scope).await
             }
-            Vec::new()
-        });
-        Self { peers, states, verdict, n_omitted }
+            table => table,
+        }
     }
 
-    fn is_rate_limited(&self) -> bool {
-        matches!(&self.verdict, Verdict::Failed(it) | Verdict::Truncated(it) if it.kind == FailKind::Busy)
+    async fn request(
+        addr: &EndpointAddr,
+        node: &StartNode,
+        scope: Scope,
+    ) -> Result<Self, AskError> {
+        if let Verdict::Failed(error) = node.verdict() {
+            return Err(error);
+        }
+        let session = node.client().reconnect(addr, node.session()).await?;
+        let request = TableRequest { scope, baseline: None, session: Some(session.clone()) };
+        let report = Arc::new(OnceLock::new());
+        let received = report.clone();
+        let pages =
+            node.client().request_table(addr.clone(), request).try_filter_map(move |part| {
+                ready(Ok(match part {
+                    TablePart::Reply(Reply::Page(page)) => Some(page),
+                    TablePart::Report(report) => {
+                        let _ = received.set(*report);
+                        None
+                    }
+                    _ => None,
+                }))
+            });
+        let (mut entries, mut peers, mut failure) =
+            (pin!(node.client().verified(session, pages)), Vec::new(), None);
+        while failure.is_none()
+            && let Some(entry) = entries.next().await
+        {
+            match entry {
+                Ok(entry) => peers.push(entry.announcement),
+                Err(error) if peers.is_empty() => return Err(error),
+                Err(error) => failure = Some(Verdict::of_partial(error)),
+            }
+        }
+        let Report { reading, states } = report.get().cloned().unwrap_or_else(|| {
+            let error = AskError::new(FailKind::NotMember, "the node lacks the current secret");
+            Report { reading: Verdict::Failed(error).into(), states: None }
+        });
+        let (verdict, n_omitted) = match (failure, reading.verdict) {
+            (Some(verdict), _) => (verdict, 0),
+            (None, Verdict::Failed(error)) => (Verdict::Truncated(error), 0),
+            (None, verdict) => (verdict, reading.n_omitted),
+        };
+        Ok(Self { peers, states: states.unwrap_or_default(), verdict, n_omitted })
     }
 }

@@ -23,6 +23,7 @@ use tracing::debug;
 use super::{
     callers::{Callers, Stream},
     keyrings::KeyringCall,
+    listing::TableQuery,
     networks::Networks,
 };
 
@@ -101,6 +102,7 @@ fn is_replay_safe(request: &RpcRequest) -> bool {
         RpcRequest::Whoami(_)
             | RpcRequest::ListPeers(_)
             | RpcRequest::ListAllPeers(_)
+            | RpcRequest::Snapshot(_)
             | RpcRequest::Status(_)
             | RpcRequest::Introducers(_)
             | RpcRequest::Explain(_)
@@ -144,11 +146,15 @@ async fn dispatch(
             call.tx.send(node.discover(caller, callers, call.inner).await).await
         }
         (Message::ListPeers(call), Some(node)) => {
-            node.list_peers(caller, callers, call.inner, &[], call.tx).await
+            let query = TableQuery::new(&node, caller, proof, call.inner.max_entries, Vec::new());
+            query.list(callers, &call.tx).await
         }
         (Message::ListAllPeers(call), Some(node)) => {
-            let request = id_proto::ListPeersRequest { proof, max_entries: call.inner.max_entries };
-            node.list_peers(caller, callers, request, &call.inner.former(), call.tx).await
+            let (max, former) = (call.inner.max_entries, call.inner.former());
+            TableQuery::new(&node, caller, proof, max, former).list(callers, &call.tx).await
+        }
+        (Message::Snapshot(call), Some(node)) => {
+            node.snapshot(caller, callers, &call.inner, &call.tx).await
         }
         (Message::Reconcile(call), Some(node)) => {
             node.reconcile(caller, callers, &call.inner, &call.tx).await

@@ -147,26 +147,36 @@ impl Responder {
     }
 
     pub(super) fn status(&self, caller: PublicKey, proof: Option<MembershipProof>) -> RpcResponse {
-        let view = match self.view_for(caller, proof) {
-            Ok(view) => view,
-            Err(refusal) => return refusal,
-        };
-        let whole = self.view.borrow().clone();
-        let mut channels = self.channels(&view, &whole);
+        match self.view_for(caller, proof) {
+            Ok(view) => {
+                let whole = self.view.borrow().clone();
+                RpcResponse::Status(self.status_report(caller, &view, &whole).encode())
+            }
+            Err(refusal) => refusal,
+        }
+    }
+
+    /// Returns the status for a caller that may see the part `view` of the table `whole`.
+    pub(super) fn status_report(
+        &self,
+        caller: PublicKey,
+        view: &View,
+        whole: &View,
+    ) -> StatusReport {
+        let mut channels = self.channels(view, whole);
         // Only the operator's local tools get the paths, because other members need not learn which
         // peers this node is connected to.
         if self.access.list().own.contains(&caller) {
-            channels.extend(self.hubs.path_channels(&view));
+            channels.extend(self.hubs.path_channels(view));
         }
-        let report = StatusReport {
+        StatusReport {
             uptime_secs: self.clock.now().mono.as_secs(),
             table_size: view.entries.len() as u64,
             neighbours: view.neighbours.clone(),
             isolated: view.isolated,
             channels,
-            counters: self.counters(&view, &whole),
-        };
-        RpcResponse::Status(report.encode())
+            counters: self.counters(view, whole),
+        }
     }
 
     /// Returns advice on how to get a working hub, if the network has hubs and none relays for this

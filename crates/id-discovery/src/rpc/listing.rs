@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    ErrorCode, IdRange, ListPeersRequest, NetworkTag, RpcResponse, SignedAnnouncement,
+    ErrorCode, IdRange, MembershipProof, NetworkTag, RpcResponse, SignedAnnouncement,
     iroh_base::PublicKey,
 };
 use irpc::channel::{SendError, mpsc};
@@ -112,52 +112,102 @@ impl Responder {
         let [gossip, dht, mdns, dns] = self.channels.in_use().map(|(_, is_used)| is_used);
         Channels { gossip, dht_or_dns: dht || dns, mdns }
     }
+}
 
-    /// Sends the peers under the caller's secret, and the peers that still announce themselves
-    /// under one of the caller's `former` tags.
-    pub(super) async fn list_peers(
-        &self,
+/// A caller's request for the peers under its secret, and for the peers that still announce
+/// themselves under one of its `former` tags.
+pub(super) struct TableQuery<'a> {
+    node: &'a Responder,
+    caller: PublicKey,
+    proof: Option<MembershipProof>,
+    max_entries: usize,
+    former: Vec<NetworkTag>,
+    /// Whether the caller gets a partial table at once.
+    accepts_partial: bool,
+}
+
+impl<'a> TableQuery<'a> {
+    pub(super) fn new(
+        node: &'a Responder,
         caller: PublicKey,
-        callers: &Callers,
-        request: ListPeersRequest,
-        former: &[NetworkTag],
-        pages: mpsc::Sender<RpcResponse>,
-    ) -> Result<(), SendError> {
-        let (tag, whole) = (self.network.tag(), self.view.borrow().clone());
-        // Two kinds of caller get a partial table at once: nodes, which sync from each other while
-        // they join, and the owner, whose `revoke` command watches the table fill.
+        proof: Option<MembershipProof>,
+        max_entries: u32,
+        former: Vec<NetworkTag>,
+    ) -> Self {
+        // Nodes sync from each other while they join, and the owner's `revoke` command watches the
+        // table fill.
         let accepts_partial =
-            request.max_entries <= MAX_SYNC_ENTRIES || self.access.list().is_owner(&caller);
-        // The caller may be revoked, or its secret removed, while the response waits.
-        let table_of = |whole: &Arc<View>| {
-            whole.under(tag, |it| former.contains(&it)).filter(|_| {
-                (accepts_partial || whole.accepts(tag)) && self.admits(caller, request.proof)
-            })
-        };
-        let Some(view) = table_of(&whole) else { return pages.send(not_a_member()).await };
-        if !self.charge_list(caller, callers) {
-            return pages.send(self.too_many_listings()).await;
-        }
-        let max = request.max_entries as usize;
-        let items = view.encoded_entries(IdRange::ALL, self.clock.now().mono).take(max);
-        let is_filling = |whole: &View| {
-            whole.is_changing_for(tag, former) || self.judge(whole, |it| it.is_filling())
-        };
-        if accepts_partial || !is_filling(&whole) {
-            return send_items(&pages, Ok(items)).await;
-        }
-        send_partial(&pages, items).await?;
-        let filled = self.filled(FILL_TIMEOUT, is_filling).await;
-        let (Ok(later) | Err(later)) = &filled;
-        let Some(later) = table_of(later) else { return pages.send(not_a_member()).await };
-        let rest = arrivals(&view, &later, self.clock.now().mono)
-            .take(max.saturating_sub(1 + view.entries.len()));
-        if filled.is_ok() {
-            return send_items(&pages, Ok(rest)).await;
-        }
-        send_partial(&pages, rest).await?;
-        pages.send(RpcResponse::error(ErrorCode::Busy, "the node's table is still filling")).await
+            max_entries <= MAX_SYNC_ENTRIES || node.access.list().is_owner(&caller);
+        Self { node, caller, proof, max_entries: max_entries as usize, former, accepts_partial }
     }
+
+    /// Authorizes and charges the request. Returns the part of `whole` that the caller may list.
+    pub(super) fn admit(
+        &self,
+        whole: &Arc<View>,
+        callers: &Callers,
+    ) -> Result<Arc<View>, RpcResponse> {
+        let view = self.table_of(whole).ok_or_else(not_a_member)?;
+        let is_within_limit = self.node.charge_list(self.caller, callers);
+        if is_within_limit { Ok(view) } else { Err(self.node.too_many_listings()) }
+    }
+
+    fn table_of(&self, whole: &Arc<View>) -> Option<Arc<View>> {
+        let tag = self.node.network.tag();
+        whole.under(tag, |it| self.former.contains(&it)).filter(|_| {
+            (self.accepts_partial || whole.accepts(tag))
+                && self.node.admits(self.caller, self.proof)
+        })
+    }
+
+    /// Returns whether the table is still too short for this caller.
+    pub(super) fn is_filling(&self, whole: &View) -> bool {
+        !self.accepts_partial
+            && (whole.is_changing_for(self.node.network.tag(), &self.former)
+                || self.node.judge(whole, |it| it.is_filling()))
+    }
+
+    /// Handles `ListPeers` and `ListAllPeers`.
+    pub(super) async fn list(
+        &self,
+        callers: &Callers,
+        pages: &mpsc::Sender<RpcResponse>,
+    ) -> Result<(), SendError> {
+        let whole = self.node.view.borrow().clone();
+        match self.admit(&whole, callers) {
+            Ok(view) if self.is_filling(&whole) => self.send_while_filling(&view, pages).await,
+            Ok(view) => send_items(pages, Ok(self.entries(&view))).await,
+            Err(refusal) => pages.send(refusal).await,
+        }
+    }
+
+    fn entries<'v>(&self, view: &'v View) -> impl Iterator<Item = Vec<u8>> + use<'v> {
+        view.encoded_entries(IdRange::ALL, self.node.clock.now().mono).take(self.max_entries)
+    }
+
+    /// Sends the entries of `view`, waits briefly for the table to fill, and sends the new ones.
+    pub(super) async fn send_while_filling(
+        &self,
+        view: &View,
+        pages: &mpsc::Sender<RpcResponse>,
+    ) -> Result<(), SendError> {
+        send_partial(pages, self.entries(view)).await?;
+        let filled = self.node.filled(FILL_TIMEOUT, |whole| self.is_filling(whole)).await;
+        let (Ok(later) | Err(later)) = &filled;
+        // The caller may have been revoked, or its secret removed, while the response waited.
+        let Some(later) = self.table_of(later) else { return pages.send(not_a_member()).await };
+        let rest = arrivals(view, &later, self.node.clock.now().mono)
+            .take(self.max_entries.saturating_sub(1 + view.entries.len()));
+        if filled.is_ok() {
+            return send_items(pages, Ok(rest)).await;
+        }
+        send_partial(pages, rest).await?;
+        pages.send(still_filling()).await
+    }
+}
+
+pub(super) fn still_filling() -> RpcResponse {
+    RpcResponse::error(ErrorCode::Busy, "the node's table is still filling")
 }
 
 /// Encodes the entries of the peers that are in `later` but not in `earlier`.

@@ -7,12 +7,13 @@ mod list_all;
 mod paths;
 mod reconcile;
 mod roster;
+mod snapshot;
 mod tags;
 
 use Part::{Field, Variant, Whole};
 use data_encoding::HEXLOWER;
 
-pub(crate) use self::{list_all::*, paths::*, reconcile::*, roster::*, tags::*};
+pub(crate) use self::{list_all::*, paths::*, reconcile::*, roster::*, snapshot::*, tags::*};
 
 /// One example of a wire type.
 #[derive(Debug)]
@@ -182,6 +183,12 @@ pub(crate) static ALL: &[&Vector] = &[
     &REQUEST_ROUTES,
     &PEER_ROUTE,
     &REQUEST_LIST_ALL_PEERS,
+    &REQUEST_SNAPSHOT,
+    &REQUEST_SNAPSHOT_HELD,
+    &SNAPSHOT_HELD,
+    &SNAPSHOT_AGE,
+    &SNAPSHOT_STATUS,
+    &SNAPSHOT_STATE,
 ];
 
 /// The example networks.

@@ -1,6 +1,10 @@
 //! Listening in the topic, without announcing anything.
 
-use std::{collections::BTreeMap, pin::pin, time::Duration};
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    time::{Duration, SystemTime},
+};
 
 use anyhow::{Context, Result};
 use id_client::{
@@ -11,15 +15,15 @@ use id_node::{DhtBootstrap, HostConfig, NodeConfig, Observer, endpoint::Relay};
 use tokio::time::{Instant, interval, sleep_until, timeout};
 
 use super::{Outcome, Search};
-use id_render::{Document, Extras, Header, model::Heard};
+use id_render::{Absence, Document, Extras, Header, model::Heard};
 
 use crate::{commands::node_state::absence, exit::CliError};
 
 /// Interval for checking `--max-peers` and updating the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Timeout of the query for gone peers. Origin: a guess. It can be short, because the queried node
-/// has just sent its table.
-const GONE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of the query for gone peers at a node that has not responded to the first query. Origin:
+/// it is that of the first.
+const REDIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Search<'_> {
     /// Listens until no new peers appear and `--min-peers` is met, or until a limit or an
@@ -54,7 +58,7 @@ impl Search<'_> {
             return self.crawl(header, &seeds, Some(first)).await;
         }
         entries.truncate(settings.limits.max_peers.get());
-        let verdict = match first.as_ref().map(|(node, _)| node.verdict()) {
+        let mut verdict = match first.as_ref().map(|(node, _)| node.verdict()) {
             _ if entries.is_empty() => {
                 Verdict::Failed(AskError::new(FailKind::Timeout, "no announcement"))
             }
@@ -72,15 +76,36 @@ impl Search<'_> {
         let mut extras =
             Extras::of_announcements(heard.entries.iter().map(|entry| &entry.announcement));
         // The listener joined after earlier departures were broadcast, so query a node for them.
-        let gone = async {
-            timeout(GONE_TIMEOUT, absence(self.client.clone(), first?.1)).await.ok()?.ok()
+        let time_left = settings.limits.timeout.saturating_sub(started.elapsed());
+        let absence = match &first {
+            Some((node, addr)) => self.absence_at(node, addr, time_left).await,
+            None => Ok(Absence::default()),
         };
-        extras.absence = Some(gone.await.unwrap_or_default().beside(&document));
+        if let (Verdict::Complete, Err(error)) = (&verdict, &absence) {
+            verdict = Verdict::Truncated(error.clone());
+        }
+        extras.absence = Some(absence.unwrap_or_default().beside(&document));
         extras.choose_ips(&document, &BTreeMap::new());
         extras.n_omitted = n_omitted;
         extras.apply_verdict(&mut document, &verdict);
         let found = heard.entries.into_iter().map(|entry| entry.announcement).collect();
         Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
+    }
+
+    /// Requests the gone peers of a start node. Fails only if that node has responded before: one
+    /// behind a firewall is heard by gossip alone.
+    async fn absence_at(
+        &self,
+        node: &StartNode,
+        addr: &EndpointAddr,
+        time: Duration,
+    ) -> Result<Absence, AskError> {
+        let Some(session) = node.session() else {
+            let asked = timeout(REDIAL_TIMEOUT, absence(self.client.clone(), addr.clone())).await;
+            return Ok(asked.ok().and_then(Result::ok).unwrap_or_default());
+        };
+        let states = self.client.clone().with_timeout(time).states_over(session).await?;
+        Ok(Absence::of(states.into_iter().flatten(), SystemTime::now()))
     }
 
     /// Listens until the table settles, and continues while the listener or the node that sent its

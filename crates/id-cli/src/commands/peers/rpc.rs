@@ -1,27 +1,23 @@
 //! The breadth-first crawl over RPC.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::SystemTime};
 
 use anyhow::Result;
 use futures::future::OptionFuture;
 use id_client::{
-    AskError, Crawl, CrawlEvent, CrawlReport, CrawledPeer, Crawler, Depth, Endpoints, FailKind,
-    Limits, PathKind, PeerStatus, Route, StartNode, StopReason, Verdict,
+    Appraisal, Crawl, CrawlEvent, CrawlReport, Crawler, Endpoints, Limits, PathKind, PeerStatus,
+    Route, StartNode, StopReason,
     id_proto::{PeerRoute, SignedAnnouncement, iroh_base::EndpointAddr},
 };
 use id_node::endpoint::{EndpointOptions, Hubs};
 use id_render::{Absence, Check, Document, Extras, Header};
-use tokio::{task::JoinSet, time::timeout};
+use tokio::time::timeout;
 
 use super::{
     Outcome, Search,
     resume::{Journal, MAX_NAMED},
 };
-use crate::{commands::node_state::absence, context::CLOSE_TIMEOUT, output::Format};
-
-/// How long a finished crawl waits for the list of gone peers. Origin: a guess. It can be short,
-/// because the request was sent when the crawl started.
-const GONE_TIMEOUT: Duration = Duration::from_millis(500);
+use crate::{context::CLOSE_TIMEOUT, output::Format};
 
 impl Search<'_> {
     /// Crawls from `seeds` until it finishes, reaches a limit or is interrupted. `first` is the first
@@ -60,7 +56,8 @@ impl Search<'_> {
             .limits(Limits { timeout: limits.timeout.saturating_sub(waited), ..limits.clone() })
             .paths(paths.clone())
             .max_concurrency(self.settings.max_concurrency)
-            .network(self.settings.network.clone());
+            .network(self.settings.network.clone())
+            .with_reports(first);
         if let ([seed], true) = (seeds, self.settings.trusts_seed) {
             crawler = crawler.trust(seed.id);
         }
@@ -73,41 +70,16 @@ impl Search<'_> {
         if let Some(past) = past {
             crawler = crawler.past(past).keep_answers(MAX_NAMED);
         }
-        let mut asked = self.query_gone_peers(seeds);
         let mut crawl = crawler.start();
         if !is_interrupted {
             self.follow(&mut crawl, &mut journal).await?;
         }
-        let mut report = crawl.finish().await;
-        (report.limits.timeout, report.duration) = (limits.timeout, report.duration + waited);
-        // Query the gone peers again, because the node may by now have detected the failure of a
-        // peer that didn't respond to the crawl.
-        if report.peers.iter().any(is_announced_but_failed) {
-            asked = self.query_gone_peers(seeds);
-        }
         let time_left = limits.timeout.saturating_sub(started.elapsed());
         let client = self.client.clone().with_timeout(time_left.min(limits.connect_timeout));
-        let (mut verdict, n_omitted) =
-            Verdict::of_crawl_with_omitted(&report, &client, seeds, first).await;
-        // If no peer is dialled, only the peer states that the node reports show which peers are
-        // up.
-        let needs_states = settings.is_local
-            && limits.max_depth == Depth::Hops(0)
-            && verdict.is_complete()
-            && report.stopped_by.is_none();
-        let time = if needs_states { time_left.min(limits.connect_timeout) } else { GONE_TIMEOUT };
-        let absence = match timeout(time.max(GONE_TIMEOUT), asked.join_next()).await {
-            Ok(Some(Ok(result))) => result,
-            _ => Err(AskError::new(FailKind::Timeout, "no states of the peers in time")),
-        };
-        // Without the states the list is incomplete, with two exceptions: the node runs an earlier
-        // release that doesn't report them, or it has only rate-limited the request.
-        if let Some(error) = absence.as_ref().err().filter(|_| needs_states)
-            && !matches!(error.kind, FailKind::Unsupported | FailKind::Busy)
-        {
-            verdict = Verdict::Truncated(error.clone());
-        }
-        let absence = absence.ok();
+        let (mut report, Appraisal { verdict, n_omitted, states }) =
+            crawl.conclude(&client, seeds, first).await;
+        (report.limits.timeout, report.duration) = (limits.timeout, report.duration + waited);
+        let absence = states.map(|states| Absence::of(states, SystemTime::now()));
         // Don't wait long: a peer that misses the close drops the connection after its idle
         // timeout.
         let _ = timeout(CLOSE_TIMEOUT, endpoints.close()).await;
@@ -156,18 +128,6 @@ impl Search<'_> {
         }
     }
 
-    /// Queries the first seed for gone peers, in the background.
-    fn query_gone_peers(&self, seeds: &[EndpointAddr]) -> JoinSet<Result<Absence, AskError>> {
-        let mut asked = JoinSet::new();
-        if let Some(seed) = seeds.first() {
-            asked.spawn(absence(
-                self.client.clone().with_timeout(self.settings.limits.timeout),
-                seed.clone(),
-            ));
-        }
-        asked
-    }
-
     /// Returns the endpoint pool, which binds further endpoints for large networks.
     fn endpoints(&self) -> Arc<Endpoints> {
         let (mut relay, key) = (self.settings.relay.clone(), self.settings.key.clone());
@@ -208,10 +168,6 @@ fn show_routes(document: &mut Document, routes: &[PeerRoute]) {
             *peer = peer.clone().routed(route);
         }
     }
-}
-
-fn is_announced_but_failed(peer: &CrawledPeer) -> bool {
-    peer.announcement.is_some() && matches!(peer.status, PeerStatus::Failed { .. })
 }
 
 /// Returns the announcements, those of responding peers first and of failed peers last, because a

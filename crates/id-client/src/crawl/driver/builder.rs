@@ -14,6 +14,7 @@ use iroh::{Endpoint, EndpointAddr};
 use super::Crawl;
 use crate::{
     address_policy::AddressPolicy,
+    client::Session,
     clock::{self, Instant},
     crawl::{
         concurrency::ConcurrencyController, dialler::Dialler, event::CrawlEvent, limits::Limits,
@@ -21,6 +22,7 @@ use crate::{
     },
     endpoints::Endpoints,
     transport::Transport,
+    verdict::{MAX_CHECKED_SEEDS, StartNode},
     verification::Checker,
 };
 
@@ -43,6 +45,8 @@ pub struct Crawler {
     network: Network,
     own_id: Option<PublicKey>,
     trusted: Option<PublicKey>,
+    wants_reports: bool,
+    session: Option<Session>,
     address_policy: Option<AddressPolicy>,
     paths: BTreeMap<PublicKey, SocketAddr>,
     past: Past,
@@ -78,6 +82,8 @@ impl Crawler {
             network: Network::public(),
             own_id: None,
             trusted: None,
+            wants_reports: false,
+            session: None,
             address_policy: None,
             paths: BTreeMap::new(),
             past: Past::default(),
@@ -122,6 +128,14 @@ impl Crawler {
         Self { trusted: Some(node), ..self }
     }
 
+    /// Asks the first start nodes for their standing and states together with their tables, for
+    /// [`Crawl::conclude`]. The connection of `first` is reused, and must be one of the endpoint
+    /// that this builder was created with.
+    #[doc(hidden)]
+    pub fn with_reports(self, first: Option<&StartNode>) -> Self {
+        Self { wants_reports: true, session: first.and_then(StartNode::session).cloned(), ..self }
+    }
+
     /// Sets the filter for announced addresses.
     ///
     /// The default is [`AddressPolicy::of_crawl`], or no filter with a custom transport. The
@@ -161,6 +175,8 @@ impl Crawler {
         let Limits { ask_timeout, connect_timeout, concurrency, .. } = self.limits;
         let most = self.max_concurrency.unwrap_or(concurrency).max(concurrency);
         let tag = self.network.tag();
+        let reporters = self.seeds.iter().take(MAX_CHECKED_SEEDS).filter(|_| self.wants_reports);
+        let reports = reporters.map(|seed| (seed.id, None)).collect();
         let state = CrawlState::new(self.seeds, self.limits, tag, self.own_id);
         let state = state.network_tags(self.network.tags());
         let mut state = state.address_policy(policy).keep_answers(self.max_named);
@@ -171,6 +187,8 @@ impl Crawler {
             state,
             past: self.past,
             trusted: self.trusted,
+            reports,
+            session: self.session,
             in_flight: FuturesUnordered::new(),
             started: Instant::now(),
             deadline,

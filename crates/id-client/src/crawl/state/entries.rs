@@ -73,6 +73,7 @@ impl CrawlState {
             if !self.is_asking(&from) {
                 break;
             }
+            self.baseline.note_transfer();
             let accepted = match checked(nth) {
                 Some(entry) => self.accept(from, Candidate::Checked(entry)),
                 None => self.process_item(from, &validator, item),
@@ -82,7 +83,7 @@ impl CrawlState {
         events
     }
 
-    fn validator(&self, now_unix_secs: u64) -> Validator {
+    pub(super) fn validator(&self, now_unix_secs: u64) -> Validator {
         Validator { network_tags: self.network_tags.clone(), now_unix_secs }
     }
 
@@ -206,7 +207,7 @@ impl CrawlState {
         Ok(())
     }
 
-    fn count_left_out(&mut self, from: PublicKey) {
+    pub(super) fn count_left_out(&mut self, from: PublicKey) {
         let peer = self.peers.get_mut(&from).expect("the peer is known");
         peer.count_others(1);
     }
@@ -232,6 +233,7 @@ impl CrawlState {
         let peer = self.peers.get_mut(&id).expect("the peer is known");
         let was_shown = peer.report.announcement.is_some();
         self.missing_tags.note(peer.take_newer(&entry.announcement));
+        self.baseline.note_change();
         let depth = peer.report.depth;
         // The user chose the seed, so the scopes of its own addresses are trusted.
         if from == id && depth == 0 {
@@ -260,7 +262,7 @@ impl CrawlState {
     }
 
     /// Counts a rejected entry, and ends the request beyond [`MAX_FORGED`].
-    fn reject(&mut self, from: PublicKey, reason: RejectReason) -> Vec<CrawlEvent> {
+    pub(super) fn reject(&mut self, from: PublicKey, reason: RejectReason) -> Vec<CrawlEvent> {
         let peer = self.peers.get_mut(&from).expect("the peer is known");
         peer.count_rejected(reason);
         if peer.n_forged() <= MAX_FORGED {

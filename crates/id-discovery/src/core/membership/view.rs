@@ -81,6 +81,20 @@ impl View {
         std::iter::once(own_entry(self.own.clone())).chain(entries)
     }
 
+    /// Returns the same entries in the order of their ids, without cloning the announcements.
+    pub(crate) fn to_sorted_wire(
+        &self,
+        now: Duration,
+    ) -> impl Iterator<Item = PeerEntry<&SignedAnnouncement>> + Send {
+        let at = self.entries.partition_point(|it| it.announcement.node_id < self.own.node_id);
+        let to_wire = move |nth: usize| {
+            let entry = &self.entries[nth];
+            entry.to_wire_with(&entry.announcement, now)
+        };
+        let after = (at..self.entries.len()).map(to_wire);
+        (0..at).map(to_wire).chain([own_entry(&self.own)]).chain(after)
+    }
+
     /// Returns the peers in `range`.
     pub(crate) fn entries_in(&self, range: IdRange) -> &[Arc<Entry>] {
         range.select(&self.entries, |entry| &entry.announcement.node_id)
@@ -93,10 +107,19 @@ impl View {
         range: IdRange,
         now: Duration,
     ) -> impl Iterator<Item = Vec<u8>> + '_ {
+        self.to_borrowed_wire(range, now).map(|entry| entry.encode())
+    }
+
+    /// Returns the entries in `range` in wire form, this node's first.
+    pub(crate) fn to_borrowed_wire(
+        &self,
+        range: IdRange,
+        now: Duration,
+    ) -> impl Iterator<Item = PeerEntry<&SignedAnnouncement>> + Send {
         let own = range.select(std::slice::from_ref(&self.own), |own| &own.node_id);
         let peers =
             self.entries_in(range).iter().map(move |it| it.to_wire_with(&it.announcement, now));
-        own.iter().map(own_entry).chain(peers).map(|entry| entry.encode())
+        own.iter().map(own_entry).chain(peers)
     }
 
     /// Returns how many suspicions this node has raised, and how many of itself it has refuted.

@@ -1,0 +1,265 @@
+//! A node's whole answer: its table, and on request its standing and the states of its peers.
+//!
+//! `Snapshot` returns all of that in one response. Nodes before protocol version 14 need several
+//! requests, which this module combines into the same stream.
+
+use std::{future::ready, sync::Arc};
+
+use futures::{
+    Stream, StreamExt, TryFutureExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
+use id_proto::{
+    DecodeError, MembershipProof, PeersPage, RpcRequest, SignedAnnouncement, SnapshotItem,
+    SnapshotRequest, StatedPeer, StatusReport, version::ProtocolVersion,
+};
+use iroh::{EndpointAddr, endpoint::RecvStream};
+
+use super::{
+    Client, MAX_ENTRIES, Session,
+    dial::Sent,
+    listing, merged_tables,
+    response::{Pages, ResponseReader},
+    states::{self, MAX_STATES},
+};
+use crate::{
+    Verdict,
+    baseline::{Baseline, HeldEntries},
+    error::{AskError, FailKind},
+    transport::Reply,
+    verdict::{Reading, request_verdict},
+};
+
+/// The most items of a preface besides states and ages. Origin: it leaves room for later releases.
+const MAX_OTHER_ITEMS: u32 = 64;
+
+/// What a caller wants besides the entries.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Scope {
+    #[default]
+    Entries,
+    /// Also the verdict on them.
+    Standing,
+    /// Also the verdict, and the suspected and gone peers.
+    States,
+}
+
+/// A request for a table.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct TableRequest {
+    pub(crate) scope: Scope,
+    /// The entries that need not be sent.
+    pub(crate) baseline: Option<Arc<Baseline>>,
+    /// A connection to use instead of dialling.
+    pub(crate) session: Option<Session>,
+}
+
+/// One step of the response to a [`TableRequest`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum TablePart {
+    Reply(Reply),
+    Held(HeldEntries),
+    Report(Box<Report>),
+}
+
+/// What a node says about the table that it has sent.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct Report {
+    pub(crate) reading: Reading,
+    /// `None` if they were not requested or not received, or if the node's release has none.
+    pub(crate) states: Option<Vec<StatedPeer<SignedAnnouncement>>>,
+}
+
+impl Report {
+    /// Combines a reading with the result of a request for the states. A list whose states are
+    /// missing is incomplete.
+    pub(crate) fn new(
+        reading: Reading,
+        states: Result<Option<Vec<StatedPeer<SignedAnnouncement>>>, AskError>,
+    ) -> Self {
+        match states {
+            Err(error) if reading.verdict.is_complete() => {
+                Self { reading: Verdict::Truncated(error).into(), states: None }
+            }
+            states => Self { reading, states: states.unwrap_or_default() },
+        }
+    }
+}
+
+type Parts = BoxStream<'static, Result<TablePart, AskError>>;
+type PageStream = BoxStream<'static, Result<PeersPage, AskError>>;
+
+impl Client {
+    /// Requests the table of `peer`. The stream is that of [`crate::Transport::list_peers`], with
+    /// further parts. Unless it fails, it has a report if the request's scope asks for one and the
+    /// node has the client's current secret.
+    pub(crate) fn request_table(&self, peer: EndpointAddr, mut request: TableRequest) -> Parts {
+        // The tables under several secrets are merged by their entries, so all must be sent.
+        request.baseline.take_if(|_| !self.network.accepted().is_empty());
+        let client = self.clone();
+        let parts = async move {
+            let sent = client.within_timeout(client.send_snapshot(peer.clone(), &request));
+            let Sent { session, response } = sent.await?;
+            let paths =
+                crate::hubs::name_hubs(&client.endpoint, &session.remote_id(), session.paths());
+            let reached = [Reply::Connected(session.route()), Reply::Paths(paths)];
+            let rest = client.read_table((peer, session), response, request).try_flatten_stream();
+            Ok(stream::iter(reached).map(|it| Ok(TablePart::Reply(it))).chain(rest))
+        };
+        parts.try_flatten_stream().boxed()
+    }
+
+    async fn send_snapshot(
+        &self,
+        peer: EndpointAddr,
+        wanted: &TableRequest,
+    ) -> Result<Sent, AskError> {
+        let request = |proof: MembershipProof| {
+            let former = self.network.former().iter().copied();
+            let mut request = SnapshotRequest::new(Some(proof), MAX_ENTRIES, former);
+            request.wants_status = wanted.scope != Scope::Entries;
+            request.max_states = if wanted.scope == Scope::States { MAX_STATES } else { 0 };
+            request.held = wanted.baseline.as_deref().map(Baseline::describe);
+            RpcRequest::Snapshot(request)
+        };
+        let Some(session) = &wanted.session else {
+            return self.clone().dial_and_send(peer, request).await;
+        };
+        let session = self.reconnect(&peer, Some(session)).await?;
+        Ok(Sent { response: session.send_request(request(session.proof)).await, session })
+    }
+
+    async fn read_table(
+        self,
+        (peer, session): (EndpointAddr, Session),
+        response: Result<ResponseReader<RecvStream>, AskError>,
+        request: TableRequest,
+    ) -> Result<Parts, AskError> {
+        let (preface, pages) = match self.read_preface(&session, response?, &request).await {
+            Ok((preface, response)) => {
+                (preface, session.clone().read_peer_pages(response, MAX_ENTRIES).boxed())
+            }
+            Err(error) if error.kind == FailKind::Unsupported => {
+                return Ok(self.request_separately(session, request.scope).await);
+            }
+            Err(error) if matches!(error.kind, FailKind::Lost | FailKind::Refused) => {
+                return self.request_of_earlier(peer, request.scope).await.ok_or(error);
+            }
+            // After `NotMember`, the node may still have a table under another accepted secret.
+            Err(error) => (Vec::new(), stream::once(ready(Err(error))).boxed()),
+        };
+        let pages = as_parts(self.with_other_tables(&session, pages));
+        Ok(stream::iter(preface).map(Ok).chain(pages).boxed())
+    }
+
+    /// Reads and checks the pages that precede the entries.
+    async fn read_preface(
+        &self,
+        session: &Session,
+        response: ResponseReader<RecvStream>,
+        TableRequest { scope, baseline, .. }: &TableRequest,
+    ) -> Result<(Vec<TablePart>, ResponseReader<RecvStream>), AskError> {
+        let max_states = if *scope == Scope::States { MAX_STATES } else { 0 };
+        let max_ages = baseline.as_ref().map_or(0, |it| it.len());
+        let max_items = u32::try_from(max_ages).unwrap_or(u32::MAX);
+        let max_items = max_items.saturating_add(max_states + MAX_OTHER_ITEMS);
+        let mut pages = Pages::<_, PeersPage>::new(response, max_items);
+        let (mut held, mut ages, mut status, mut states) = (None, Vec::new(), None, Vec::new());
+        let mut n_states = 0;
+        while let Some(page) = session.with_deadline(pages.next()).await? {
+            for item in page.items() {
+                match SnapshotItem::decode(item?) {
+                    Ok(SnapshotItem::Held(parts)) => held = Some(parts),
+                    Ok(SnapshotItem::Age(age)) => ages.push(age),
+                    Ok(SnapshotItem::Status(report)) => {
+                        status = Some(StatusReport::decode(report)?)
+                    }
+                    Ok(SnapshotItem::State(peer)) if n_states < max_states => {
+                        n_states += 1;
+                        states.extend(states::checked(peer, &session.network_tags)?);
+                    }
+                    Ok(SnapshotItem::State(_)) => return Err(invalid("too many states")),
+                    Ok(_) | Err(DecodeError::UnknownVersion { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        let mut parts = Vec::new();
+        if *scope != Scope::Entries {
+            let status = status.ok_or_else(|| invalid("the response lacks the status"))?;
+            session.complete_states(&mut states).await;
+            let reading = Reading::of(status, &self.network);
+            let states = (*scope == Scope::States).then_some(states);
+            parts.push(TablePart::Report(Box::new(Report { reading, states })));
+        }
+        if let Some(held) = held {
+            let baseline = baseline.clone().ok_or_else(|| invalid("no entries are held"))?;
+            parts.push(TablePart::Held(baseline.confirm(held, &ages)?));
+        }
+        Ok((parts, pages.into_rest()))
+    }
+
+    /// Dials again, and gets the same parts if the peer predates `Snapshot`. A server that is built
+    /// on irpc alone drops the connection after an unknown request, instead of responding.
+    async fn request_of_earlier(self, peer: EndpointAddr, scope: Scope) -> Option<Parts> {
+        let session = self.connect(peer).await.ok()?;
+        let versions = session.whoami().await.ok()?.protocol_versions;
+        let speaks = |version: ProtocolVersion| versions.contains(&version.number());
+        let scope = match scope {
+            _ if speaks(ProtocolVersion::V14) => return None,
+            Scope::States if !speaks(ProtocolVersion::V5) => Scope::Standing,
+            scope => scope,
+        };
+        Some(self.request_separately(session, scope).await)
+    }
+
+    /// Gets the same parts from a node that predates `Snapshot`.
+    async fn request_separately(self, session: Session, scope: Scope) -> Parts {
+        let request = listing::request(&self.network, session.proof, MAX_ENTRIES);
+        let pages = session.request_pages(request, MAX_ENTRIES);
+        let pages = listing::with_fallback(pages, &self.network, &session, MAX_ENTRIES);
+        let mut pages = self.with_other_tables(&session, pages);
+        if scope == Scope::Entries {
+            return as_parts(pages).boxed();
+        }
+        // The standing is read before and after the table, since it may change in between.
+        let before = request_verdict(&self, &session).await;
+        // If the states were requested before or after the table, a peer that came or went in
+        // between could be missing from both responses.
+        let states =
+            async { if scope == Scope::States { session.await_states().await } else { Ok(None) } };
+        let (first, states) = tokio::join!(pages.next(), states);
+        let report = async move {
+            let reading = match before.verdict {
+                Verdict::Complete => request_verdict(&self, &session).await,
+                _ => before,
+            };
+            Ok(TablePart::Report(Box::new(Report::new(reading, states))))
+        };
+        let parts = as_parts(stream::iter(first).chain(pages)).chain(stream::once(report));
+        // End after the first error, as the pages do.
+        stream::try_unfold(parts.boxed(), |mut parts| async move {
+            Ok(parts.try_next().await?.map(|part| (part, parts)))
+        })
+        .boxed()
+    }
+
+    /// Appends the node's tables under the client's other accepted secrets.
+    fn with_other_tables(&self, session: &Session, first: PageStream) -> PageStream {
+        let others = session.for_accepted_secrets(self.endpoint.id(), &self.network);
+        merged_tables::tables(first, others, MAX_ENTRIES)
+    }
+}
+
+fn as_parts(
+    pages: impl Stream<Item = Result<PeersPage, AskError>>,
+) -> impl Stream<Item = Result<TablePart, AskError>> {
+    pages.map_ok(|page| TablePart::Reply(Reply::Page(page)))
+}
+
+fn invalid(why: &str) -> AskError {
+    AskError::new(FailKind::Protocol, why)
+}
