@@ -1,4 +1,4 @@
-//! Command-line arguments. [`crate::settings`] resolves them.
+//! Command-line arguments. [`crate::resolve`] and [`crate::settings`] resolve them.
 
 #[cfg(feature = "blobs")]
 mod blobs;
@@ -7,8 +7,9 @@ mod crawl;
 mod diff;
 mod doctor;
 pub(crate) mod help;
-pub(crate) mod leading;
+mod leading;
 mod node;
+mod node_arg;
 mod peers;
 #[cfg(all(test, feature = "blobs"))]
 mod reference;
@@ -20,10 +21,11 @@ mod services;
 mod tests;
 mod watch;
 
-use std::path::PathBuf;
+use std::{ffi::OsString, path::PathBuf};
 
-use clap::{Arg, ArgAction, Args, CommandFactory, Parser, Subcommand};
+use clap::{Arg, ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use id_node::settings::heed_no_empty_variable;
 
 #[cfg(feature = "blobs")]
 pub(crate) use self::blobs::{
@@ -37,6 +39,7 @@ pub(crate) use self::{
     diff::DiffArgs,
     doctor::DoctorArgs,
     node::{ExplainArgs, ForgetArgs, PingArgs, StatusArgs, TicketArgs},
+    node_arg::{HostRule, NodeArg, NodeArgs},
     peers::PeersArgs,
     repl::{Line, LineCommand, ReplArgs},
     roster::{AdmitArgs, InviteArgs, MembersChange, OperatorsChange, RevokeArgs, RosterCommand},
@@ -70,6 +73,15 @@ pub(crate) struct Cli {
     /// Show more: columns of `peers`, details, logs; repeat for debug logs
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub(crate) verbose: u8,
+}
+
+/// Parses the command line.
+pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let define = || heed_no_empty_variable(command());
+    let definition = define();
+    let words = leading::move_after_subcommand(&definition, words);
+    let mut matches = help::matches(definition, define, &words)?;
+    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command()))
 }
 
 /// Returns the command line's definition.

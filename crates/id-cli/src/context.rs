@@ -1,7 +1,8 @@
 //! State shared by commands: for a single command, or for all lines of a REPL session.
 
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -15,7 +16,10 @@ use tokio::time::timeout;
 
 use id_render::Document;
 
-use crate::{environment::variable, interrupt::Interrupts, relays::Relays};
+use crate::{
+    environment::variable, interrupt::Interrupts, known::Known, local_node::LocalNode,
+    relays::Relays,
+};
 
 /// Timeout for closing an endpoint. Origin: live peers receive the close at once; waiting longer
 /// only serves unresponsive ones, and would exceed `--timeout`.
@@ -31,21 +35,12 @@ pub(crate) struct CommandContext {
     /// Whether `-v` was given.
     pub(crate) is_verbose: bool,
     pub(crate) interrupts: Interrupts,
-    /// Receives the results of `peers`.
-    learn: Option<Learn>,
+    /// This machine's node, as the current command has found it.
+    local: Mutex<LocalNode>,
+    /// In a session, the nodes that the last `peers` has found.
+    listed: Option<Arc<Mutex<Known>>>,
     /// The endpoints that are open, the oldest first.
     bound: Mutex<Vec<BoundEndpoint>>,
-}
-
-/// A callback for the results of `peers`.
-struct Learn(Box<Learner>);
-
-type Learner = dyn Fn(&Network, &Document) + Send + Sync;
-
-impl std::fmt::Debug for Learn {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Learn")
-    }
 }
 
 #[derive(Debug)]
@@ -64,25 +59,47 @@ impl CommandContext {
         Self {
             is_verbose,
             interrupts: Interrupts::of_program(),
-            learn: None,
+            local: Mutex::default(),
+            listed: None,
             bound: Mutex::default(),
         }
     }
 
-    /// Creates the context of a REPL session. `learn` receives the results of `peers`.
-    pub(crate) fn session(
-        is_verbose: bool,
-        learn: impl Fn(&Network, &Document) + Send + Sync + 'static,
-    ) -> Result<Self> {
+    /// Creates the context of a REPL session. `listed` receives the results of `peers`.
+    pub(crate) fn session(is_verbose: bool, listed: Arc<Mutex<Known>>) -> Result<Self> {
         let interrupts = Interrupts::of_session().context("can't install signal handlers")?;
-        let learn = Some(Learn(Box::new(learn)));
-        Ok(Self { is_verbose, interrupts, learn, bound: Mutex::default() })
+        let (local, listed) = (Mutex::default(), Some(listed));
+        Ok(Self { is_verbose, interrupts, local, listed, bound: Mutex::default() })
+    }
+
+    /// Looks for this machine's node. Each command does so once, before anything else.
+    pub(crate) fn find_local(&self, data_dir: Option<&Path>) -> Result<LocalNode> {
+        let found = LocalNode::find(data_dir);
+        *lock(&self.local) = found.as_ref().cloned().unwrap_or_default();
+        found
+    }
+
+    /// Repeats the search for this machine's node.
+    pub(crate) fn refresh_local(&self) -> Result<LocalNode> {
+        let found = self.local().find_again()?;
+        lock(&self.local).clone_from(&found);
+        Ok(found)
+    }
+
+    /// Returns this machine's node.
+    pub(crate) fn local(&self) -> LocalNode {
+        lock(&self.local).clone()
+    }
+
+    /// Returns the nodes that the last `peers` of the session has found.
+    pub(crate) fn listed(&self) -> Option<MutexGuard<'_, Known>> {
+        self.listed.as_deref().map(lock)
     }
 
     /// Records the peers that `peers` found in `network`.
     pub(crate) fn learn(&self, network: &Network, found: &Document) {
-        if let Some(Learn(learn)) = &self.learn {
-            learn(network, found);
+        if let Some(mut listed) = self.listed() {
+            listed.learn(network, found);
         }
     }
 
@@ -171,8 +188,12 @@ impl CommandContext {
     }
 
     fn bound(&self) -> MutexGuard<'_, Vec<BoundEndpoint>> {
-        self.bound.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.bound)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn bytes(key: Option<&SecretKey>) -> Option<[u8; 32]> {

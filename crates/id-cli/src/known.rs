@@ -180,9 +180,9 @@ impl Known {
         }
     }
 
-    /// Returns the node with this id, id prefix or name as a command argument, or an error if
+    /// Returns the node with this id, id prefix or name, or an error if
     /// several match.
-    pub(crate) fn find(&self, called: &str, purpose: Purpose) -> Option<Result<String, CliError>> {
+    pub(crate) fn find(&self, called: &str, purpose: Purpose) -> Option<Result<PeerRef, CliError>> {
         let is_it = |(id, node): &(&String, &Node)| is_called(id, node.name.as_deref(), called);
         let all: Vec<_> = self.nodes.iter().filter(is_it).collect();
         let rank = |node: &Node| match (purpose, node.presence) {
@@ -200,13 +200,13 @@ impl Known {
         {
             stderr::warning(&namesake(called, id));
         }
-        Some(Ok(node.to_argument()))
+        Some(Ok(node.to_peer()))
     }
 
     /// Returns the live node at `ip`, because tables show addresses without their port. Returns
     /// `None` if the caller should dial the default port instead: `ip` is a loopback address, a
     /// live node uses that port there, or no live node has that address.
-    pub(crate) fn find_at(&self, ip: IpAddr) -> Option<Result<String, CliError>> {
+    pub(crate) fn find_at(&self, ip: IpAddr) -> Option<Result<PeerRef, CliError>> {
         let live = || self.nodes.iter().filter(|(_, node)| node.presence == Presence::Live);
         let default = SocketAddr::new(ip, Seed::DEFAULT_PORT);
         if ip.is_loopback() || live().any(|(_, node)| node.sockets.contains(&default)) {
@@ -215,7 +215,7 @@ impl Known {
         let found = live().filter(|(_, node)| node.sockets.iter().any(|it| it.ip() == ip));
         match &found.collect::<Vec<_>>()[..] {
             [] => None,
-            [(_, node)] => Some(Ok(node.to_argument())),
+            [(_, node)] => Some(Ok(node.to_peer())),
             several => Some(Err(ambiguous(&ip.to_string(), several))),
         }
     }
@@ -231,7 +231,10 @@ impl Known {
 
     fn node(&self, named: &str) -> Result<String, CliError> {
         match self.find(named, Purpose::Query) {
-            Some(found) => found,
+            Some(found) => Ok(match found? {
+                PeerRef::Ticket(ticket) => ticket.to_string(),
+                PeerRef::Addr(addr) => addr.id.to_string(),
+            }),
             // An address, a ticket or an unknown id is used as is.
             None if named.parse::<PeerRef>().is_ok() => Ok(named.to_owned()),
             None => Err(unknown(named)),
@@ -264,13 +267,13 @@ pub(crate) fn is_called(id: &str, name: Option<&str>, called: &str) -> bool {
 }
 
 impl Node {
-    /// Formats the node as a command argument. Only a ticket can carry relays and the network.
-    fn to_argument(&self) -> String {
+    /// Only a ticket can carry relays and the network.
+    fn to_peer(&self) -> PeerRef {
         if self.addr.is_empty() {
-            return self.addr.id.to_string();
+            return PeerRef::Addr(self.addr.clone());
         }
         let (network_tag, peers) = (self.network_tag, vec![self.addr.clone()]);
-        Ticket { network_tag, peers, invitation: None }.to_string()
+        PeerRef::Ticket(Ticket { network_tag, peers, invitation: None })
     }
 }
 
@@ -443,9 +446,12 @@ mod tests {
                 Known::of_node(&Network::public(), &node, vec![own.clone(), peer], Vec::new());
             known.find(&id, Purpose::Query).unwrap().unwrap()
         };
-        let PeerRef::Ticket(ticket) = named(near).parse().unwrap() else { panic!("no address") };
+        let PeerRef::Ticket(ticket) = named(near) else { panic!("no address") };
         assert!(ticket.peers[0].ip_addrs().any(|addr| addr.ip().to_string() == "10.0.0.2"));
-        assert!(!named(far).contains("ticket"), "other private networks are not dialled");
+        assert!(
+            matches!(named(far), PeerRef::Addr(it) if it.is_empty()),
+            "other private networks are not dialled"
+        );
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The program `id-cli`, which lists, queries and crawls id nodes. This crate has no API.
 //!
-//! Arguments (`cli`) are resolved once into `settings`. A command (`commands`) does its work
+//! Arguments (`cli`) are parsed once, `resolve` finds the nodes that they name, and the rest becomes
+//! `settings`. A command (`commands`) does its work
 //! through the libraries and renders one model (`output`); `doctor` holds the diagnosis logic.
 //! stdout carries data, `stderr` carries messages, and `exit` defines the exit codes.
 
@@ -16,10 +17,10 @@ mod filter;
 mod interrupt;
 mod known;
 mod local_node;
-mod named;
 mod output;
 mod progress;
 mod relays;
+mod resolve;
 mod settings;
 mod source;
 mod stderr;
@@ -32,11 +33,7 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result};
 
-use crate::{
-    cli::Cli,
-    exit::Exit,
-    usage::{ParseError, explain},
-};
+use crate::{cli::Cli, exit::Exit, usage::explain};
 
 /// How long shutdown waits for tasks that can't be cancelled, such as system DNS lookups.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
@@ -54,10 +51,9 @@ pub fn main() -> ExitCode {
 }
 
 fn parse_and_run() -> ExitCode {
-    let exit = match named::parse(std::env::args_os().collect()) {
+    let exit = match cli::parse(std::env::args_os().collect()) {
         Ok(cli) => run(cli),
-        Err(ParseError::Words(stop)) => stderr::outcome(Err(stop.into())),
-        Err(ParseError::Clap(usage)) => explain(&usage),
+        Err(usage) => explain(&usage),
     };
     exit.into()
 }

@@ -1,12 +1,18 @@
 //! Reads the data directory of this machine's node, and builds the errors and hints about that
 //! node.
 
-use std::{io::ErrorKind, net::SocketAddr, ops::Deref, path::Path};
+use std::{
+    io::ErrorKind,
+    net::SocketAddr,
+    ops::Deref,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use anyhow::Result;
 use id_client::{
     id_proto::{
-        DEFAULT_TOPIC, Network, NetworkTag,
+        DEFAULT_TOPIC, Invitation, Network, NetworkTag,
         iroh_base::{EndpointAddr, PublicKey, SecretKey},
     },
     local,
@@ -26,22 +32,50 @@ use id_node::{
 
 use crate::{clock::unix_now, exit::CliError};
 
-/// The node on this machine, which may not be running.
-#[derive(Debug)]
-pub(crate) struct LocalNode(local::LocalNode);
+/// The node on this machine, which may not be running. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct LocalNode {
+    found: Arc<local::LocalNode>,
+    /// The value of `--data-dir`.
+    named_dir: Option<PathBuf>,
+}
 
 impl Deref for LocalNode {
     type Target = local::LocalNode;
 
     fn deref(&self) -> &Self::Target {
-        &self.0
+        &self.found
+    }
+}
+
+impl From<local::LocalNode> for LocalNode {
+    fn from(found: local::LocalNode) -> Self {
+        Self { found: Arc::new(found), named_dir: None }
+    }
+}
+
+/// No node.
+impl Default for LocalNode {
+    fn default() -> Self {
+        local::LocalNode { data_dir: None, runtime: None }.into()
     }
 }
 
 impl LocalNode {
     /// Finds the node like [`local::LocalNode::find`].
     pub(crate) fn find(data_dir: Option<&Path>) -> Result<Self> {
-        local::LocalNode::find(data_dir).map(Self).map_err(hidden)
+        let found = local::LocalNode::find(data_dir).map_err(hidden)?;
+        Ok(Self { named_dir: data_dir.map(Path::to_owned), ..found.into() })
+    }
+
+    /// Repeats the search, for a command that outlives a restart or a change of the secret.
+    pub(crate) fn find_again(&self) -> Result<Self> {
+        Self::find(self.named_dir.as_deref())
+    }
+
+    /// Returns the node's topic and secret, if it has no secret or this user may read it.
+    pub(crate) fn network(&self) -> Option<Invitation> {
+        self.found.network().or_else(|| Some(self.open_network()?.invitation()))
     }
 
     /// Returns the node's address if it is running.
@@ -93,8 +127,7 @@ impl LocalNode {
         let stop = match &self.runtime {
             Some(runtime) if runtime.network_tag == public => return None,
             Some(runtime) if self.network().is_none() => CliError::usage(format!(
-                "this machine's node is in another network (topic `{}`), and you may not read its \
-                 secret",
+                "this needs the secret of this machine's node (topic `{}`), and you may not read it",
                 runtime.topic
             )),
             None => CliError::no_source(format!(
@@ -241,18 +274,18 @@ pub(crate) mod tests {
             network_tag: Network::public().tag().to_string(),
             http: None,
         };
-        Ok(LocalNode(local::LocalNode { data_dir: None, runtime: Some(runtime) }))
+        Ok(local::LocalNode { data_dir: None, runtime: Some(runtime) }.into())
     }
 
     pub(crate) fn idle() -> Result<LocalNode> {
-        Ok(LocalNode(local::LocalNode { data_dir: None, runtime: None }))
+        Ok(LocalNode::default())
     }
 
     #[test]
     fn relays_default_to_local_node() {
         let dir = tempfile::tempdir().unwrap();
         let runtime =
-            RuntimeFile { pid: std::process::id(), ..running().unwrap().0.runtime.unwrap() };
+            RuntimeFile { pid: std::process::id(), ..running().unwrap().runtime.clone().unwrap() };
         std::fs::write(dir.path().join("node.json"), runtime.to_json()).unwrap();
         let relay = |network: Network| LocalNode::find(Some(dir.path())).unwrap().relay(&network);
         assert_eq!(relay(Network::public()), None, "of a release that notes no settings");
@@ -267,10 +300,11 @@ pub(crate) mod tests {
     fn private_service_prevents_public_fallback() {
         let dir = tempfile::tempdir().unwrap();
         let published = || {
-            local::LocalNode::published(dir.path(), &dir.path().join("unreadable")).map(LocalNode)
+            local::LocalNode::published(dir.path(), &dir.path().join("unreadable"))
+                .map(LocalNode::from)
         };
         assert!(published().is_none());
-        let public = running().unwrap().0.runtime.unwrap();
+        let public = running().unwrap().runtime.clone().unwrap();
         public.publish(dir.path()).unwrap();
         assert!(published().unwrap().unreadable_network_error().is_none());
         assert_eq!(

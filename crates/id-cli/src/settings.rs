@@ -8,7 +8,6 @@ mod colon;
 #[cfg(feature = "blobs")]
 mod folders;
 mod handover;
-pub(crate) mod hosts;
 #[cfg(feature = "blobs")]
 mod tilde;
 mod watch;
@@ -122,32 +121,31 @@ pub(crate) struct AskSettings {
 }
 
 impl PeersSettings {
-    pub(crate) fn new(args: PeersArgs) -> Result<Self> {
-        let (bootstrap, network) = bootstrap(&args.crawl, args.node.as_ref(), &args.network)?;
+    pub(crate) fn new(args: PeersArgs, local: &LocalNode) -> Result<Self> {
+        let (node, bootstrap) = (args.node.as_deref(), args.crawl.bootstrap_peers());
+        let given = node.into_iter().chain(bootstrap.clone());
+        let network = network(&args.network, local, given.clone())?;
         let wanted = match (args.rpc, args.gossip) {
             (true, _) => Wanted::Rpc,
             (_, true) => Wanted::Gossip,
             _ => Wanted::Either,
         };
-        let relay = relay(&args.network, &network, args.node.iter().chain(&bootstrap))?;
-        let node = args.node.as_ref().map(|node| named(node, &relay.servers));
-        let more = bootstrap.iter().flat_map(|peers| named(peers, &relay.servers)).collect();
+        let relay = relay(&args.network, local, &network, given)?;
+        let node = node.map(|node| named(node, &relay.servers));
+        let more = bootstrap.flat_map(|peers| named(peers, &relay.servers)).collect();
         let format = if args.json { Format::Json } else { args.format };
-        let (mut key, mut is_local, mut local_dir) = (None, false, None);
-        let local = || {
-            let local = LocalNode::find(args.network.data_dir.as_deref())?;
-            (key, is_local) = (local.key(), local.runs());
-            local_dir = local.data_dir().filter(|_| is_local).map(Path::to_owned);
-            Ok(local)
-        };
-        let handover = handover::handover(&args, &network)?;
+        let is_local = node.is_none() && local.runs();
+        let key = local.key().filter(|_| is_local);
+        let local_dir = local.data_dir().filter(|_| is_local).map(Path::to_owned);
+        let handover = handover::handover(&args, local, &network)?;
         if args.probe && format != Format::Json {
             return Err(CliError::usage("--probe: only --json has `direct_ip`").into());
         }
         let crawls = args.needs_queries();
         // These options never fall back to gossip, so that a check fails if the node is down.
         let needs_node = args.check || args.probe || args.resume.is_some();
-        let is_rpc = wanted == Wanted::Either && (needs_node || crawls && !bootstrap.is_empty());
+        let is_rpc =
+            wanted == Wanted::Either && (needs_node || crawls && !args.crawl.bootstrap.is_empty());
         let wanted = if is_rpc { Wanted::Rpc } else { wanted };
         let shows_edges = shows_edges(format, args.edges)?;
         let source = Source::choose(wanted, node.as_deref(), more, local, &network)?;
@@ -188,9 +186,14 @@ impl PeersSettings {
 }
 
 impl AskSettings {
-    fn new(node: Option<PeerRef>, timeout: Duration, args: &NetworkArgs) -> Result<Self> {
-        let network = network(args, node.iter())?;
-        Self::in_network(network, node.as_ref(), timeout, args)
+    fn new(
+        node: Option<&PeerRef>,
+        timeout: Duration,
+        args: &NetworkArgs,
+        local: &LocalNode,
+    ) -> Result<Self> {
+        let network = network(args, local, node)?;
+        Self::in_network(network, node, timeout, args, local)
     }
 
     fn in_network(
@@ -198,15 +201,13 @@ impl AskSettings {
         node: Option<&PeerRef>,
         timeout: Duration,
         args: &NetworkArgs,
+        local: &LocalNode,
     ) -> Result<Self> {
-        let mut relay = relay(args, &network, node)?;
+        let mut relay = relay(args, local, &network, node)?;
         relay.hubs.take_if(|_| node.is_none());
         let (nodes, key) = match node {
             Some(node) => (named(node, &relay.servers), None),
-            None => {
-                let local = LocalNode::find(args.data_dir.as_deref())?;
-                (vec![local.required(&network)?], local.key())
-            }
+            None => (vec![local.required(&network)?], local.key()),
         };
         Ok(Self { nodes, relay, key, network, timeout })
     }
@@ -230,19 +231,18 @@ pub(crate) struct ExplainSettings {
 }
 
 impl ExplainSettings {
-    pub(crate) fn new(args: &ExplainArgs) -> Result<Self> {
+    pub(crate) fn new(args: &ExplainArgs, local: &LocalNode) -> Result<Self> {
         let at = match &args.at {
             At::Local => None,
-            At::Node(node) => Some(node),
+            At::Node(node) => Some(&**node),
         };
         // The peer to explain affects the choice of network only if it is given as a ticket.
-        let about = Some(&args.node).filter(|node| ticket(node).is_some());
-        let network = network(&args.network, at.into_iter().chain(about))?;
+        let about = Some(&*args.node).filter(|node| ticket(node).is_some());
+        let network = network(&args.network, local, at.into_iter().chain(about))?;
         let peer = only_one(&args.node)?;
-        let local = LocalNode::find(args.network.data_dir.as_deref());
         Ok(Self {
-            is_revoked: local.is_ok_and(|local| local.has_revoked(&peer)),
-            ask: AskSettings::in_network(network, at, args.timeout, &args.network)?,
+            is_revoked: local.has_revoked(&peer),
+            ask: AskSettings::in_network(network, at, args.timeout, &args.network, local)?,
             peer,
         })
     }
@@ -257,13 +257,12 @@ pub(crate) struct ForgetSettings {
 }
 
 impl ForgetSettings {
-    pub(crate) fn new(args: &ForgetArgs) -> Result<Self> {
-        let about = Some(&args.node).filter(|node| ticket(node).is_some());
-        let network = network(&args.network, about.into_iter())?;
-        let local = LocalNode::find(args.network.data_dir.as_deref())?;
+    pub(crate) fn new(args: &ForgetArgs, local: &LocalNode) -> Result<Self> {
+        let about = Some(&*args.node).filter(|node| ticket(node).is_some());
+        let network = network(&args.network, local, about)?;
         let ask = AskSettings {
             nodes: vec![local.required(&network)?],
-            key: Some(handover::local_key(&local)?),
+            key: Some(handover::local_key(local)?),
             relay: Relays::NONE,
             network,
             timeout: args.timeout,
@@ -283,9 +282,8 @@ pub(crate) struct SecretSettings {
 }
 
 impl SecretSettings {
-    pub(crate) fn new(args: &NetworkArgs) -> Result<Self> {
-        let network = network(args, std::iter::empty())?;
-        let local = LocalNode::find(args.data_dir.as_deref())?;
+    pub(crate) fn new(args: &NetworkArgs, local: LocalNode) -> Result<Self> {
+        let network = network(args, &local, [])?;
         // Advise plain `id-node` only if the node has a private network to return to. Otherwise
         // that command would join the public network.
         let hint = match local.network().is_some() && network.is_private() {
@@ -320,8 +318,8 @@ pub(crate) struct TicketSettings {
 }
 
 impl TicketSettings {
-    pub(crate) fn new(args: &TicketArgs) -> Result<Self> {
-        let ask = AskSettings::new(args.node.clone(), args.timeout, &args.network)?;
+    pub(crate) fn new(args: &TicketArgs, local: &LocalNode) -> Result<Self> {
+        let ask = AskSettings::new(args.node.as_deref(), args.timeout, &args.network, local)?;
         let invitation = match args.with_secret {
             true if !ask.network.is_private() => {
                 return Err(CliError::usage("the public network has no secret")
@@ -335,38 +333,32 @@ impl TicketSettings {
     }
 }
 
-impl TryFrom<&StatusArgs> for AskSettings {
-    type Error = anyhow::Error;
-
-    fn try_from(args: &StatusArgs) -> Result<Self> {
-        Self::new(args.node.clone(), args.timeout, &args.network)
+impl AskSettings {
+    pub(crate) fn of_status(args: &StatusArgs, local: &LocalNode) -> Result<Self> {
+        Self::new(args.node.as_deref(), args.timeout, &args.network, local)
     }
-}
 
-impl TryFrom<&PingArgs> for AskSettings {
-    type Error = anyhow::Error;
-
-    fn try_from(args: &PingArgs) -> Result<Self> {
-        let NetworkArgs { topic, .. } = &args.network;
-        let names_none = topic.is_none() && secret(&args.network)?.is_none();
-        match &args.node {
-            None if names_none => Self::of_this_machine(args),
-            node => Self::new(node.clone(), args.timeout, &args.network),
+    pub(crate) fn of_ping(args: &PingArgs, local: &LocalNode) -> Result<Self> {
+        let names_none = args.network.topic.is_none() && secret(&args.network)?.is_none();
+        match args.node.as_deref() {
+            None if names_none => Self::of_this_machine(args, local),
+            node => Self::new(node, args.timeout, &args.network, local),
         }
     }
-}
 
-impl AskSettings {
     /// Returns settings for pinging the local node. A ping needs no membership, so the network is
     /// irrelevant, and relays are off unless requested.
-    fn of_this_machine(args: &PingArgs) -> Result<Self> {
-        let local = LocalNode::find(args.network.data_dir.as_deref())?;
+    fn of_this_machine(args: &PingArgs, local: &LocalNode) -> Result<Self> {
         let has_relay = args.network.relay.is_some() || variable("ID_CLI_RELAY").is_some();
         let network = Network::public();
         Ok(Self {
             nodes: vec![local.addr().ok_or_else(|| local.missing())?],
             key: local.key(),
-            relay: if has_relay { relay(&args.network, &network, [])? } else { Relays::NONE },
+            relay: if has_relay {
+                relay(&args.network, local, &network, [])?
+            } else {
+                Relays::NONE
+            },
             network,
             timeout: args.timeout,
         })
@@ -384,19 +376,6 @@ fn shows_edges(format: Format, is_asked_for: bool) -> Result<bool, CliError> {
         (EdgeUse::Never, false) | (EdgeUse::IfAsked, false) => Ok(false),
         (EdgeUse::IfAsked, true) | (EdgeUse::Always, _) => Ok(true),
     }
-}
-
-/// Returns the `--bootstrap` peers, with hosts resolved, and the network of the crawl.
-fn bootstrap(
-    crawl: &CrawlArgs,
-    node: Option<&PeerRef>,
-    args: &NetworkArgs,
-) -> Result<(Vec<PeerRef>, Network)> {
-    let mut peers: Vec<_> = crawl.bootstrap.iter().flat_map(|list| list.peers.clone()).collect();
-    let seeds: Vec<_> = crawl.bootstrap.iter().flat_map(|list| list.seeds.clone()).collect();
-    let network = network(args, node.into_iter().chain(&peers))?;
-    hosts::extend(&mut peers, &seeds, node, &network)?;
-    Ok((peers, network))
 }
 
 fn limits(args: &CrawlArgs) -> Limits {
@@ -421,10 +400,32 @@ fn depth(depth: i32) -> Depth {
 }
 
 /// Returns the network selected by [`names`], and checks that all tickets belong to it.
-fn network<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Result<Network> {
-    let peers: Vec<&PeerRef> = peers.collect();
-    let network = names(args, peers.iter().copied())?.network().map_err(CliError::usage)?;
-    let local = LocalNode::find(args.data_dir.as_deref())?;
+pub(crate) fn network<'a>(
+    args: &NetworkArgs,
+    local: &LocalNode,
+    peers: impl IntoIterator<Item = &'a PeerRef>,
+) -> Result<Network> {
+    let peers: Vec<&PeerRef> = peers.into_iter().collect();
+    checked(names(args, local, &peers, !peers.is_empty())?, args, local, peers)
+}
+
+/// Like [`network`], for a command that also names a host.
+pub(crate) fn network_of_host(
+    args: &NetworkArgs,
+    local: &LocalNode,
+    peers: &[PeerRef],
+) -> Result<Network> {
+    let peers: Vec<&PeerRef> = peers.iter().collect();
+    checked(names(args, local, &peers, true)?, args, local, peers)
+}
+
+fn checked(
+    names: Invitation,
+    args: &NetworkArgs,
+    local: &LocalNode,
+    peers: Vec<&PeerRef>,
+) -> Result<Network> {
+    let network = names.network().map_err(CliError::usage)?;
     let network = local.with_other_secrets(network);
     if args.local {
         let hint = "start `id-node`, run this as its user, or give its --data-dir";
@@ -444,44 +445,48 @@ fn network<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> 
 pub(crate) fn network_probe(
     node: Option<&PeerRef>,
     args: &NetworkArgs,
+    local: &LocalNode,
     timeout: Duration,
 ) -> Result<Option<AskSettings>> {
     let Some(node @ PeerRef::Addr(_)) = node else { return Ok(None) };
     if args.topic.is_some() || secret(args)?.is_some() {
         return Ok(None);
     }
-    let ask = AskSettings::new(Some(node.clone()), timeout, args)?;
+    let ask = AskSettings::new(Some(node), timeout, args, local)?;
     Ok(Some(ask).filter(|ask| ask.network.is_private()))
 }
 
 /// Returns the topic and secret from the arguments, an invitation, or the local node.
-fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Result<Invitation> {
-    let (peers, secret) = (peers.collect::<Vec<_>>(), secret(args)?);
+fn names(
+    args: &NetworkArgs,
+    local: &LocalNode,
+    peers: &[&PeerRef],
+    names_a_node: bool,
+) -> Result<Invitation> {
+    let secret = secret(args)?;
     let invites = |ticket: &Ticket| ticket.invitation.is_some();
     let is_invited = peers.iter().copied().filter_map(ticket).any(invites);
     if args.topic.is_none() && secret.is_none() && !is_invited {
-        let local = LocalNode::find(args.data_dir.as_deref())?;
-        local.unenrolled().filter(|_| peers.is_empty()).map_or(Ok(()), Err)?;
-        let is_named = args.data_dir.is_some() && peers.is_empty();
+        local.unenrolled().filter(|_| !names_a_node).map_or(Ok(()), Err)?;
+        let is_named = args.data_dir.is_some() && !names_a_node;
         local.unused_dir().filter(|_| is_named).map_or(Ok(()), Err)?;
         match local.network() {
-            Some(network) if are_all_in_network(&local, &network, &peers) => return Ok(network),
-            None if peers.is_empty() => local.unreadable_network_error().map_or(Ok(()), Err)?,
+            Some(network) if are_all_in_network(local, &network, peers) => return Ok(network),
+            None if !names_a_node => local.unreadable_network_error().map_or(Ok(()), Err)?,
             _ => {}
         }
     }
     // If `--topic` names the local node's network, use that node's secret.
     if let (Some(topic), None, false) = (&args.topic, &secret, is_invited)
         && seen(topic) != DEFAULT_TOPIC
-        && let Ok(local) = LocalNode::find(args.data_dir.as_deref())
         && let Some(network) = local.network().filter(|it| it.topic == seen(topic))
-        && are_all_in_network(&local, &network, &peers)
+        && are_all_in_network(local, &network, peers)
     {
         return Ok(network);
     }
     let as_seen = |text: Option<&str>| text.map(seen);
     let (topic, secret) = (as_seen(args.topic.as_deref()), as_seen(secret.as_deref()));
-    Ok(Invitation::choose(topic.as_deref(), secret.as_deref(), peers))
+    Ok(Invitation::choose(topic.as_deref(), secret.as_deref(), peers.iter().copied()))
 }
 
 /// Returns whether all `peers` belong to `network`. A bare address is assumed to.
@@ -524,6 +529,7 @@ fn read_secret_file(path: &Path) -> Result<String> {
 /// without relays uses the hubs that the node knows, and those that the tickets among `peers` name.
 fn relay<'a>(
     args: &NetworkArgs,
+    local: &LocalNode,
     network: &Network,
     peers: impl IntoIterator<Item = &'a PeerRef>,
 ) -> Result<Relays> {
@@ -536,7 +542,6 @@ fn relay<'a>(
             Ok(relay.map_err(|error| CliError::usage(format!("ID_CLI_RELAY: {error}")))?)
         }
         (None, None) => {
-            let local = LocalNode::find(args.data_dir.as_deref())?;
             let servers = local.relay(network).unwrap_or_else(|| default_relay(network));
             let mut known = KnownHubs::saved(local.data_dir(), network);
             known.hubs.extend(peers.into_iter().flat_map(PeerRef::addrs).flat_map(Hub::all_in));

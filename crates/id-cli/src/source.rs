@@ -29,7 +29,7 @@ impl Source {
         wanted: Wanted,
         node: Option<&[EndpointAddr]>,
         more: Vec<EndpointAddr>,
-        local: impl FnOnce() -> Result<LocalNode>,
+        local: &LocalNode,
         network: &Network,
     ) -> Result<Self> {
         let with_more = |first: &[EndpointAddr]| [first, &more].concat();
@@ -41,7 +41,6 @@ impl Source {
             (_, Some(node)) => return Ok(Self::Rpc(with_more(node))),
             _ => {}
         }
-        let local = local()?;
         match (wanted, local.in_network(network)?) {
             (Wanted::Gossip, addr) => Ok(Self::Gossip(with_more(addr.as_slice()))),
             (_, Some(addr)) => Ok(Self::Rpc(with_more(&[addr]))),
@@ -67,10 +66,6 @@ mod tests {
         local_node::tests::{addr, idle, running},
     };
 
-    fn unused() -> Result<LocalNode> {
-        panic!("the local node is not consulted")
-    }
-
     fn choose(
         wanted: Wanted,
         node: Option<u8>,
@@ -79,16 +74,16 @@ mod tests {
     ) -> Result<Source> {
         let node = node.map(|seed| vec![addr(seed)]);
         let more = more.iter().copied().map(addr).collect();
-        Source::choose(wanted, node.as_deref(), more, local, &Network::public())
+        Source::choose(wanted, node.as_deref(), more, &local()?, &Network::public())
     }
 
     #[test]
     fn given_node_is_queried_by_default() {
         use Wanted::{Either, Gossip, Rpc};
         let both = vec![addr(2), addr(3)];
-        assert_eq!(choose(Either, Some(2), &[3], unused).unwrap(), Source::Rpc(both.clone()));
-        assert_eq!(choose(Rpc, Some(2), &[3], unused).unwrap(), Source::Rpc(both.clone()));
-        assert_eq!(choose(Gossip, Some(2), &[3], unused).unwrap(), Source::Gossip(both));
+        assert_eq!(choose(Either, Some(2), &[3], running).unwrap(), Source::Rpc(both.clone()));
+        assert_eq!(choose(Rpc, Some(2), &[3], running).unwrap(), Source::Rpc(both.clone()));
+        assert_eq!(choose(Gossip, Some(2), &[3], running).unwrap(), Source::Gossip(both));
     }
 
     #[test]

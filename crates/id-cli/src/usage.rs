@@ -8,7 +8,11 @@ use crate::{
     stderr,
 };
 
-/// An error in the command line or in a REPL line.
+/// The hint for an invalid NODE or PEER.
+pub(crate) const NODE_HINT: &str =
+    "`id-node` prints its id and a ticket when it starts, `id-cli ticket` prints one later";
+
+/// An error in a REPL line.
 pub(crate) enum ParseError {
     /// A word can't be resolved.
     Words(CliError),
@@ -20,9 +24,7 @@ pub(crate) enum ParseError {
 pub(crate) fn explain(usage: &clap::Error) -> Exit {
     stderr::usage(to_node(usage).as_ref().unwrap_or(usage));
     if names_a_node(usage) {
-        stderr::hint(
-            "`id-node` prints its id and a ticket when it starts, `id-cli ticket` prints one later",
-        );
+        stderr::hint(NODE_HINT);
     }
     if usage.use_stderr() { Exit::Usage } else { Exit::Ok }
 }
@@ -40,7 +42,7 @@ fn to_node(usage: &clap::Error) -> Option<clap::Error> {
 }
 
 /// Returns whether the error is about an invalid NODE or PEER argument.
-pub(crate) fn names_a_node(usage: &clap::Error) -> bool {
+fn names_a_node(usage: &clap::Error) -> bool {
     let Some(ContextValue::String(arg)) = usage.get(ContextKind::InvalidArg) else {
         return false;
     };

@@ -12,8 +12,10 @@ use std::{
 };
 
 use futures::future::select_ok;
+use std::str::FromStr;
+
 use id_proto::{
-    BootstrapList, Network, Seed,
+    BootstrapList, Network, ParsePeerError, PeerRef, Seed,
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
     limits::MAX_ADDRS,
 };
@@ -82,6 +84,23 @@ impl ProbeError {
             Self::TooOld(_) => FailKind::Unsupported,
             Self::Failed(_, kind) => *kind,
         }
+    }
+}
+
+/// A node as a person or a program names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NodeAddress {
+    /// A ticket, or an id with or without addresses.
+    Peer(PeerRef),
+    /// A host, which [`resolve_seed`] turns into a node.
+    Host(Seed),
+}
+
+impl FromStr for NodeAddress {
+    type Err = ParsePeerError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self::Peer).or_else(|error| seed(text).map(Self::Host).ok_or(error))
     }
 }
 

@@ -3,9 +3,9 @@
 use std::{ffi::OsString, path::PathBuf, str::FromStr, time::Duration};
 
 use clap::{Args, Subcommand};
-use id_client::id_proto::{BlobName, ParsePeerError, PeerRef};
+use id_client::id_proto::{BlobName, ParsePeerError};
 
-use super::{NetworkArgs, ReplArgs, parse_duration};
+use super::{NetworkArgs, NodeArg, NodeArgs, ReplArgs, parse_duration};
 use crate::progress::ProgressMode;
 
 const PUT_EXAMPLES: &str = "\
@@ -90,11 +90,29 @@ pub(crate) enum BlobCommand {
 }
 
 impl BlobCommand {
+    pub(super) fn node_args(&mut self) -> NodeArgs<'_> {
+        match self {
+            Self::Put(args) => NodeArgs::query(&mut args.to, &mut args.ask.network),
+            Self::Get(GetArgs { from, ask, .. }) | Self::Cat(CatArgs { from, ask, .. }) => {
+                let node = match from {
+                    Some(From::Node(node)) => Some(node),
+                    Some(From::Any) | None => None,
+                };
+                NodeArgs::query(node, &mut ask.network)
+            }
+            Self::Ls(LsArgs { at, .. })
+            | Self::Rm(RmArgs { at, .. })
+            | Self::Mv(MvArgs { names: FromTo { at, .. } })
+            | Self::Cp(CpArgs { names: FromTo { at, .. } })
+            | Self::Find(FindArgs { at, .. }) => NodeArgs::query(&mut at.at, &mut at.ask.network),
+        }
+    }
+
     /// Returns the target node and network arguments, for the REPL to fill in its defaults.
     pub(super) fn target(
         &mut self,
         session: &ReplArgs,
-    ) -> (Option<&mut Option<PeerRef>>, &mut NetworkArgs) {
+    ) -> (Option<&mut Option<NodeArg>>, &mut NetworkArgs) {
         match self {
             Self::Put(args) => (Some(&mut args.to), &mut args.ask.network),
             Self::Get(GetArgs { from, ask, .. }) | Self::Cat(CatArgs { from, ask, .. }) => {
@@ -126,7 +144,7 @@ pub(crate) struct PutArgs {
 
     /// Node to store them on [default: this machine's node]
     #[arg(long, value_name = "NODE")]
-    pub(crate) to: Option<PeerRef>,
+    pub(crate) to: Option<NodeArg>,
 
     /// Also store data directories and files that contain secrets
     #[arg(long)]
@@ -290,7 +308,7 @@ pub(crate) struct FindArgs {
 pub(crate) struct AtArgs {
     /// Node to query [default: this machine's node]
     #[arg(long, value_name = "NODE")]
-    pub(crate) at: Option<PeerRef>,
+    pub(crate) at: Option<NodeArg>,
 
     /// Print a JSON document
     #[arg(long)]
@@ -324,7 +342,7 @@ pub(crate) enum From {
     /// Any peer that has it.
     Any,
     /// The given node.
-    Node(PeerRef),
+    Node(NodeArg),
 }
 
 impl FromStr for From {

@@ -3,8 +3,10 @@
 use std::{path::PathBuf, str::FromStr, time::Duration};
 
 use clap::{Args, builder::BoolishValueParser};
-use id_client::id_proto::{ParsePeerError, PeerRef};
+use id_client::id_proto::ParsePeerError;
 use id_node::{config::parse_dns_names, endpoint::Relay};
+
+use super::NodeArg;
 
 /// Arguments that select the network and how to reach it.
 #[derive(Debug, Clone, Args)]
@@ -63,7 +65,7 @@ pub(crate) enum At {
     /// This machine's node.
     Local,
     /// The given node.
-    Node(PeerRef),
+    Node(NodeArg),
 }
 
 impl FromStr for At {

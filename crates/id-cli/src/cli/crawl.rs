@@ -3,7 +3,7 @@
 use std::{num::NonZeroUsize, time::Duration};
 
 use clap::{Args, builder::RangedI64ValueParser};
-use id_client::id_proto::BootstrapList;
+use id_client::id_proto::{BootstrapList, PeerRef};
 
 use super::parse_duration;
 
@@ -36,4 +36,11 @@ pub(crate) struct CrawlArgs {
         hide_short_help = true
     )]
     pub(crate) bootstrap: Vec<BootstrapList>,
+}
+
+impl CrawlArgs {
+    /// Returns the `--bootstrap` peers, which include its hosts once those are resolved.
+    pub(crate) fn bootstrap_peers(&self) -> impl Iterator<Item = &PeerRef> + Clone {
+        self.bootstrap.iter().flat_map(|list| &list.peers)
+    }
 }

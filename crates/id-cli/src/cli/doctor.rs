@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Arg, Args, builder::BoolishValueParser};
-use id_client::id_proto::PeerRef;
 use id_node::settings::Options;
+
+use super::NodeArg;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -53,7 +54,7 @@ fn for_help(arg: Arg) -> Arg {
 #[command(after_long_help = EXAMPLES, mut_args = for_help)]
 pub(crate) struct DoctorArgs {
     /// Peers that the node should reach; checked in addition to its known peers
-    pub(crate) nodes: Vec<PeerRef>,
+    pub(crate) nodes: Vec<NodeArg>,
 
     /// Print a JSON document, described by docs/doctor.schema.json
     #[arg(long)]

@@ -67,10 +67,16 @@ fn grouped(root: Command, is_long: bool) -> Command {
     root.help_template(format!("{text}\n{style}Options:{style:#}\n{{options}}{end}"))
 }
 
-/// Parses `words`. If they request help, the help shows each `--flag[=true|false]` as `--flag`.
-pub(crate) fn matches(command: Command, words: &[OsString]) -> Result<ArgMatches, clap::Error> {
+/// Parses `words` with `command`. If they request help, the help shows each `--flag[=true|false]`
+/// as `--flag`. It is built by `define`, because a copy of `command` would slow down every run.
+pub(crate) fn matches(
+    command: Command,
+    define: impl FnOnce() -> Command,
+    words: &[OsString],
+) -> Result<ArgMatches, clap::Error> {
     let is_help = |error: &clap::Error| error.kind() == ErrorKind::DisplayHelp;
-    command.clone().try_get_matches_from(words).map_err(|error| {
+    command.try_get_matches_from(words).map_err(|error| {
+        let command = define();
         let command = match words {
             [_, word] if word == "-h" => grouped(command, false),
             [_, word] if word == "--help" || word == "help" => grouped(command, true),
@@ -89,7 +95,7 @@ mod tests {
     fn help(path: &[String], flag: &str) -> String {
         let words = ["id-cli"].into_iter().chain(path.iter().map(String::as_str)).chain([flag]);
         let words: Vec<_> = words.map(OsString::from).collect();
-        matches(command().term_width(100), &words).unwrap_err().to_string()
+        matches(command(), || command().term_width(100), &words).unwrap_err().to_string()
     }
 
     #[test]

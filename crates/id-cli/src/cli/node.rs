@@ -2,9 +2,8 @@
 
 use std::{num::NonZeroUsize, time::Duration};
 
-use super::{At, NetworkArgs, parse_duration};
+use super::{At, NetworkArgs, NodeArg, parse_duration};
 use clap::Args;
-use id_client::id_proto::PeerRef;
 
 const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -44,7 +43,7 @@ Examples:
 #[command(after_long_help = STATUS_EXAMPLES)]
 pub(crate) struct StatusArgs {
     /// Node to query [default: this machine's node]
-    pub(crate) node: Option<PeerRef>,
+    pub(crate) node: Option<NodeArg>,
 
     /// Print a JSON document
     #[arg(long)]
@@ -63,7 +62,7 @@ pub(crate) struct StatusArgs {
 #[command(after_long_help = EXPLAIN_EXAMPLES)]
 pub(crate) struct ExplainArgs {
     /// Peer to explain
-    pub(crate) node: PeerRef,
+    pub(crate) node: NodeArg,
 
     /// Node to query; `local` is this machine's node
     #[arg(long, value_name = "NODE|local", default_value = "local")]
@@ -86,7 +85,7 @@ pub(crate) struct ExplainArgs {
 #[command(after_long_help = FORGET_EXAMPLES)]
 pub(crate) struct ForgetArgs {
     /// Peer to forget
-    pub(crate) node: PeerRef,
+    pub(crate) node: NodeArg,
 
     /// Response timeout
     #[arg(long, value_name = "TIME", default_value = "10", value_parser = parse_duration)]
@@ -101,7 +100,7 @@ pub(crate) struct ForgetArgs {
 #[command(after_long_help = PING_EXAMPLES)]
 pub(crate) struct PingArgs {
     /// Node to ping [default: this machine's node]
-    pub(crate) node: Option<PeerRef>,
+    pub(crate) node: Option<NodeArg>,
 
     /// Number of pings, each on a new connection
     #[arg(short, long, value_name = "N", default_value = "1")]
@@ -120,7 +119,7 @@ pub(crate) struct PingArgs {
 #[command(after_long_help = TICKET_EXAMPLES)]
 pub(crate) struct TicketArgs {
     /// Node that the ticket points to [default: this machine's node]
-    pub(crate) node: Option<PeerRef>,
+    pub(crate) node: Option<NodeArg>,
 
     /// Include topic and secret: anyone with the ticket can join
     #[arg(long)]

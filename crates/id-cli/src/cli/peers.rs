@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
-use id_client::id_proto::{PeerRef, TagFilter};
+use id_client::id_proto::TagFilter;
 
-use super::{CrawlArgs, DnsNames, NetworkArgs};
+use super::{CrawlArgs, DnsNames, NetworkArgs, NodeArg};
 use crate::{filter::Only, output::Format, progress::ProgressMode};
 
 const PEERS_EXAMPLES: &str = "\
@@ -39,7 +39,7 @@ pub(crate) struct PeersArgs {
     given: GivenOptions,
 
     /// Node to start from [default: this machine's node]
-    pub(crate) node: Option<PeerRef>,
+    pub(crate) node: Option<NodeArg>,
 
     /// Query nodes for their peers [default, if there is a node to query]
     #[arg(long, conflicts_with = "gossip", hide_short_help = true)]
@@ -98,7 +98,7 @@ pub(crate) struct PeersArgs {
 
     /// Import them into this node, which must list your id under --admin
     #[arg(long, value_name = "NODE", requires = "operator_key", hide_short_help = true)]
-    pub(crate) discover_to: Option<PeerRef>,
+    pub(crate) discover_to: Option<NodeArg>,
 
     /// Secret key for --discover-to: a file with 64 hex digits that only you can read
     #[arg(long = "key", alias = "operator-key", value_name = "FILE")]

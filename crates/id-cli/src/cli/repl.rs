@@ -5,9 +5,8 @@ use std::ffi::OsString;
 use clap::{
     ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, parser::ValueSource,
 };
-use id_client::id_proto::PeerRef;
 
-use super::{At, Command, NetworkArgs, help};
+use super::{At, Command, NetworkArgs, NodeArg, help};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -29,7 +28,7 @@ last `peers` or to this machine's node. `COMMAND --help` shows the flags of a co
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct ReplArgs {
     /// Default node for all commands [default: this machine's node]
-    pub(crate) node: Option<PeerRef>,
+    pub(crate) node: Option<NodeArg>,
 
     /// In a script, continue after a failed line
     ///
@@ -66,7 +65,8 @@ pub(crate) enum LineCommand {
 
 impl Line {
     pub(crate) fn matches_of(words: &[OsString]) -> Result<ArgMatches, clap::Error> {
-        help::matches(help::shorten(Self::command()), words)
+        let define = || help::shorten(Self::command());
+        help::matches(define(), define, words)
     }
 
     /// Parses a line, with the session's arguments as defaults.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use id_client::id_proto::{HostPort, PeerRef};
+use id_client::id_proto::HostPort;
 
-use super::{NetworkArgs, secret::SecretStepArgs};
+use super::{NetworkArgs, NodeArg, secret::SecretStepArgs};
 
 const INVITE_EXAMPLES: &str = "\
 Examples:
@@ -145,7 +145,7 @@ pub(crate) enum MembersChange {
 pub(crate) struct AdoptArgs {
     /// Don't admit these nodes
     #[arg(long, value_name = "NODE", num_args = 1..)]
-    pub(crate) except: Vec<PeerRef>,
+    pub(crate) except: Vec<NodeArg>,
 
     /// Don't prompt to confirm the members
     #[arg(short, long)]
@@ -159,7 +159,7 @@ pub(crate) struct AdoptArgs {
 pub(crate) struct AdmitArgs {
     /// Node to admit
     #[arg(value_name = "NODE")]
-    pub(crate) member: PeerRef,
+    pub(crate) member: NodeArg,
 
     /// Name to reserve for it [default: its current one]
     #[arg(long, value_parser = parse_name)]
@@ -174,7 +174,7 @@ pub(crate) struct AdmitArgs {
 pub(crate) struct RevokeArgs {
     /// Nodes to revoke
     #[arg(value_name = "NODE", required_unless_present = "invitation")]
-    pub(crate) nodes: Vec<PeerRef>,
+    pub(crate) nodes: Vec<NodeArg>,
 
     /// Invitation to revoke, by name or id; repeatable
     #[arg(long, value_name = "NAME")]
@@ -226,7 +226,7 @@ pub(crate) enum OperatorsChange {
 pub(crate) struct OperatorArgs {
     /// The member
     #[arg(value_name = "NODE")]
-    pub(crate) member: PeerRef,
+    pub(crate) member: NodeArg,
 
     #[command(flatten)]
     pub(crate) common: SecretStepArgs,

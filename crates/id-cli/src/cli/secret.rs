@@ -3,9 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use id_client::id_proto::{PeerRef, iroh_base::PublicKey};
+use id_client::id_proto::iroh_base::PublicKey;
 
-use super::{NetworkArgs, parse_duration};
+use super::{NetworkArgs, NodeArg, parse_duration};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -116,11 +116,11 @@ pub(crate) struct SecretRemoveArgs {
 pub(crate) struct SecretExcludeArgs {
     /// Nodes to revoke
     #[arg(required = true, value_name = "NODE")]
-    pub(crate) nodes: Vec<PeerRef>,
+    pub(crate) nodes: Vec<NodeArg>,
 
     /// Keep only these nodes and this machine's [default: all known nodes]
     #[arg(long, value_name = "NODE", num_args = 1..)]
-    pub(crate) keep: Vec<PeerRef>,
+    pub(crate) keep: Vec<NodeArg>,
 
     /// Also stop trusting this key, which a revoked machine holds; repeatable
     #[arg(long, value_name = "KEY", value_parser = parse_key)]

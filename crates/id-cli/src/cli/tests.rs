@@ -142,7 +142,7 @@ fn explain_defaults_to_local_node() {
     assert_eq!(at(&[]), Some(At::Local));
     assert_eq!(at(&["--at", "local"]), Some(At::Local));
     assert_eq!(at(&["--at", id]), Some(At::Node(id.parse().unwrap())));
-    assert_eq!(at(&["--at", "elsewhere"]), None);
+    assert_eq!(at(&["--at", "else,where"]), None);
 }
 
 #[test]

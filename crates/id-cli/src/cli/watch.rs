@@ -3,9 +3,8 @@
 use std::{num::NonZeroU64, time::Duration};
 
 use clap::Args;
-use id_client::id_proto::PeerRef;
 
-use super::{CrawlArgs, NetworkArgs, parse_duration};
+use super::{CrawlArgs, NetworkArgs, NodeArg, parse_duration};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -24,7 +23,7 @@ longer they keep responding. A peer is removed after two failures, or when no no
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct WatchArgs {
     /// Node to start from [default: this machine's node]
-    pub(crate) node: Option<PeerRef>,
+    pub(crate) node: Option<NodeArg>,
 
     /// Time between rounds
     ///

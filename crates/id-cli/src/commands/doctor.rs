@@ -19,10 +19,7 @@ use anyhow::{Context, Result};
 use futures::{FutureExt, future::join_all};
 use id_client::{
     Client,
-    id_proto::{
-        PeerRef,
-        iroh_base::{EndpointAddr, PublicKey},
-    },
+    id_proto::iroh_base::{EndpointAddr, PublicKey},
     iroh::Endpoint,
 };
 use id_node::{
@@ -36,6 +33,7 @@ use tokio::time::timeout;
 
 use crate::{
     cli::DoctorArgs,
+    context::CommandContext,
     doctor::{
         Diagnosis, Facts,
         facts::{Instance, LocalNetwork, Own, Peer, TopicPeers, Why},
@@ -75,10 +73,19 @@ struct AsNode {
     neighbours: BTreeSet<PublicKey>,
 }
 
-pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
-    let named = args.nodes.iter().flat_map(PeerRef::addrs).cloned().collect();
+/// Looks for this machine's node. Its files need not be readable if the settings are given.
+pub(super) fn find_local(args: &DoctorArgs, ctx: &CommandContext) -> Result<()> {
+    let named = args.node.data_dir.clone().or_else(|| variable("ID_CLI_DATA_DIR").map(Into::into));
+    match ctx.find_local(named.as_deref()) {
+        Err(error) if !has_settings(args) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) async fn run(args: DoctorArgs, local: &LocalNode) -> Result<Exit> {
+    let named = args.nodes.iter().flat_map(|it| it.addrs()).cloned().collect();
     let given =
-        Given::of_options(args.config.clone(), options(&args)?).with_internet(args.internet);
+        Given::of_options(args.config.clone(), options(&args, local)?).with_internet(args.internet);
     let (mut settings, is_enrolled) = resolve(&given)?;
     // Send the node's relay token only if the relays being tested are those that the node uses.
     let has_same_relays =
@@ -127,12 +134,10 @@ fn has_settings(args: &DoctorArgs) -> bool {
 }
 
 /// Returns the given settings, else those of the running or crashed node.
-fn options(args: &DoctorArgs) -> Result<Options> {
+fn options(args: &DoctorArgs, local: &LocalNode) -> Result<Options> {
     if has_settings(args) {
         return Ok(args.node.clone());
     }
-    let named = args.node.data_dir.clone().or_else(|| variable("ID_CLI_DATA_DIR").map(Into::into));
-    let local = LocalNode::find(named.as_deref())?;
     let has_noted = |dir: &&Path| RuntimeFile::read(dir).is_ok_and(|runtime| runtime.is_some());
     let Some(dir) = local.data_dir().filter(has_noted) else {
         let named = local.data_dir().map(Path::to_owned);

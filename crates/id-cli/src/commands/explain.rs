@@ -28,7 +28,7 @@ use crate::{
 };
 
 pub(crate) async fn run(args: ExplainArgs, ctx: &CommandContext) -> Result<Exit> {
-    let ExplainSettings { peer, is_revoked, ask } = ExplainSettings::new(&args)?;
+    let ExplainSettings { peer, is_revoked, ask } = ExplainSettings::new(&args, &ctx.local())?;
     let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint).with_network(ask.network.clone()).with_timeout(ask.timeout);
     let mut answer = ask_first(&ask.nodes, |node| explain(client.clone(), node, peer)).await?;

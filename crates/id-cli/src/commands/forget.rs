@@ -14,7 +14,7 @@ use crate::{
 };
 
 pub(crate) async fn run(args: ForgetArgs, ctx: &CommandContext) -> Result<Exit> {
-    let ForgetSettings { peer, ask } = ForgetSettings::new(&args)?;
+    let ForgetSettings { peer, ask } = ForgetSettings::new(&args, &ctx.local())?;
     let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint).with_network(ask.network.clone()).with_timeout(ask.timeout);
     let forgotten = ask_first(&ask.nodes, |node| {

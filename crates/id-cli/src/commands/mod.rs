@@ -20,19 +20,16 @@ mod status;
 mod ticket;
 pub(crate) mod watch;
 
-use std::{future::Future, time::Duration};
+use std::future::Future;
 
 use anyhow::Result;
-use id_client::{
-    AskError, Client, FailKind,
-    id_proto::{DEFAULT_TOPIC, Network, PeerRef, iroh_base::EndpointAddr},
-};
+use id_client::{AskError, FailKind, id_proto::iroh_base::EndpointAddr};
 
 use crate::{
-    cli::{Command, Invocation, NetworkArgs},
+    cli::{Command, Invocation},
     context::CommandContext,
     exit::{CliError, Exit},
-    settings::network_probe,
+    resolve,
 };
 
 /// Runs a subcommand.
@@ -54,14 +51,23 @@ async fn once(command: Command, is_verbose: bool) -> Result<Exit> {
 }
 
 /// Performs a command.
-async fn perform(command: Command, ctx: &CommandContext) -> Result<Exit> {
+async fn perform(mut command: Command, ctx: &CommandContext) -> Result<Exit> {
+    if let Command::Doctor(args) = &command {
+        doctor::find_local(args, ctx)?;
+    }
+    if let Some(args) = command.node_args() {
+        if let Some(network) = &args.network {
+            ctx.find_local(network.data_dir.as_deref())?;
+        }
+        resolve::nodes(args, ctx).await?;
+    }
     match command {
         Command::Peers(args) => peers::run(args, ctx).await,
         Command::Status(args) => status::run(args, ctx).await,
         Command::Explain(args) => explain::run(args, ctx).await,
         Command::Forget(args) => forget::run(args, ctx).await,
         Command::Ping(args) => ping::run(args, ctx).await,
-        Command::Doctor(args) => doctor::run(*args).await,
+        Command::Doctor(args) => doctor::run(*args, &ctx.local()).await,
         Command::Ticket(args) => ticket::run(args, ctx).await,
         Command::Secret(args) => secret::run(args, ctx).await,
         Command::Roster(command) => roster::run(command, ctx).await,
@@ -70,25 +76,6 @@ async fn perform(command: Command, ctx: &CommandContext) -> Result<Exit> {
         #[cfg(feature = "blobs")]
         Command::Blobs(command) => blobs::perform(command, ctx).await,
     }
-}
-
-/// Selects the public network if a start node given by bare address reports being in it.
-async fn find_network(
-    node: Option<&PeerRef>,
-    args: &mut NetworkArgs,
-    timeout: Duration,
-    ctx: &CommandContext,
-) -> Result<()> {
-    let Some(ask) = network_probe(node, args, timeout)? else { return Ok(()) };
-    let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
-    let client = Client::new(endpoint).with_network(ask.network).with_timeout(ask.timeout);
-    let asked = ask_first(&ask.nodes, |node| client.whoami(node)).await;
-    // The crawl reports a failure itself.
-    let about = asked.ok().and_then(|whoami| whoami.about);
-    if about.is_some_and(|about| about.network_tag == Network::public().tag()) {
-        args.topic = Some(DEFAULT_TOPIC.to_owned());
-    }
-    Ok(())
 }
 
 /// Queries the nodes in order until one responds.

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    path::Path,
     time::{Duration, SystemTime},
 };
 
@@ -13,10 +12,7 @@ use id_client::{
 use id_render::{Absence, GonePeer, sanitize, text};
 use tokio::time::Instant;
 
-use crate::{
-    context::CommandContext, doctor::hub_advice, exit::CliError, local_node::LocalNode,
-    relays::Relays, stderr,
-};
+use crate::{context::CommandContext, doctor::hub_advice, exit::CliError, relays::Relays, stderr};
 
 /// How long a command waits silently before it prints a note about the wait. Also the timeout of
 /// the queries that only add advice. Origin: after this long, users start to wonder about the
@@ -99,11 +95,10 @@ impl TableWait {
 pub(super) async fn with_dial_advice(
     error: CliError,
     is_target: impl Fn(&GonePeer) -> bool,
-    data_dir: Option<&Path>,
     ctx: &CommandContext,
 ) -> CliError {
     let hint = async {
-        let (client, node, status) = local_status(data_dir, ctx).await?;
+        let (client, node, status) = local_status(ctx).await?;
         let absence = absence(client, node).await.unwrap_or_default();
         let gone = absence.gone.iter().filter(|it| is_target(it));
         let gone = gone.min_by(|a, b| a.gone_secs.total_cmp(&b.gone_secs)).and_then(departure);
@@ -119,8 +114,8 @@ pub(super) async fn with_dial_advice(
 }
 
 /// Returns a warning if the network has hubs, and none relays for this machine's node.
-pub(super) async fn hub_warning(data_dir: Option<&Path>, ctx: &CommandContext) -> Option<String> {
-    let (.., status) = local_status(data_dir, ctx).await?;
+pub(super) async fn hub_warning(ctx: &CommandContext) -> Option<String> {
+    let (.., status) = local_status(ctx).await?;
     let (_, advice) = status.channels.iter().find(|it| it.0 == id_node::HUB_ADVICE_CHANNEL)?;
     (counter(&status, "hubs_down") > 0).then(|| {
         let advice = sanitize::text(advice);
@@ -129,11 +124,8 @@ pub(super) async fn hub_warning(data_dir: Option<&Path>, ctx: &CommandContext) -
 }
 
 /// Queries this machine's node. Returns the client and the node's address too.
-async fn local_status(
-    data_dir: Option<&Path>,
-    ctx: &CommandContext,
-) -> Option<(Client, EndpointAddr, StatusReport)> {
-    let local = LocalNode::find(data_dir).ok()?;
+async fn local_status(ctx: &CommandContext) -> Option<(Client, EndpointAddr, StatusReport)> {
+    let local = ctx.local();
     let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
     let client = client.with_network(local.network()?.network().ok()?).with_timeout(SILENT_WAIT);
     let status = client.connect(local.addr()?).await.ok()?.status().await.ok()?;

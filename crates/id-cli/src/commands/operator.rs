@@ -13,7 +13,7 @@ use anyhow::Result;
 use id_client::{
     AskError, Client, FailKind, Session,
     id_proto::{
-        BootstrapList, HostPort, Network, PeerRef, SecretChange, SyncRequest,
+        BootstrapList, HostPort, Network, SecretChange, SyncRequest,
         iroh_base::{EndpointAddr, PublicKey, RelayUrl},
         roster::{BucketDigests, RosterChange, Summary, Unfinished},
     },
@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::members::{Secrets, only};
 use crate::{
-    cli::SecretStepArgs,
+    cli::{NodeArg, SecretStepArgs},
     clock::unix_now,
     commands::{hint, node_state, not_reached},
     context::CommandContext,
@@ -64,7 +64,8 @@ pub(crate) struct Operator {
 
 impl Operator {
     pub(crate) async fn connect(args: &SecretStepArgs, ctx: &CommandContext) -> Result<Self> {
-        let SecretSettings { node, key, network, local } = SecretSettings::new(&args.network)?;
+        let SecretSettings { node, key, network, local } =
+            SecretSettings::new(&args.network, ctx.local())?;
         if !network.is_private() {
             let error = "this machine's node is in a public network, which has no secret";
             let hint = "`id-node init NAME` starts a private one";
@@ -273,8 +274,8 @@ impl Operator {
 }
 
 /// Returns the node ids among the arguments.
-pub(crate) fn ids(nodes: &[PeerRef]) -> BTreeSet<PublicKey> {
-    nodes.iter().flat_map(PeerRef::addrs).map(|peer| peer.id).collect()
+pub(crate) fn ids(nodes: &[NodeArg]) -> BTreeSet<PublicKey> {
+    nodes.iter().flat_map(|it| it.addrs()).map(|peer| peer.id).collect()
 }
 
 /// Prompts for confirmation. Fails without a terminal.

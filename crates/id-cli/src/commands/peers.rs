@@ -20,7 +20,7 @@ use id_client::{
 use tokio::time::Instant;
 
 use self::resume::{Frame, Journal};
-use super::{find_network, node_state::TableWait};
+use super::node_state::TableWait;
 use crate::{
     cli::PeersArgs,
     clock::unix_now,
@@ -28,6 +28,7 @@ use crate::{
     exit::{CliError, Exit},
     interrupt::Interrupt,
     known::MAX_KNOWN,
+    local_node::LocalNode,
     output::{Detail, Format, Printer, TOOL},
     progress::Progress,
     relays::Relays,
@@ -40,9 +41,8 @@ use id_render::{Document, Extras, Header};
 /// Maximum number of peers in the plain table.
 const MAX_LISTED: NonZeroUsize = NonZeroUsize::new(MAX_KNOWN).expect("not zero");
 
-pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
-    find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, ctx).await?;
-    let mut settings = resolve(&args, ctx)?;
+pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
+    let mut settings = resolve(&args, &ctx.local(), ctx)?;
     if settings.progress.prints_notes() {
         fallback(&settings).iter().for_each(|text| stderr::note(text));
     }
@@ -51,7 +51,7 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     let (mut outcome, printer) = loop {
         match attempt(&settings, ctx, &mut interrupt, &mut wait).await? {
             Some(result) => break result,
-            None => settings = resolve(&args, ctx)?,
+            None => settings = resolve(&args, &ctx.refresh_local()?, ctx)?,
         }
     };
     if let Some(handover) = &settings.handover {
@@ -73,11 +73,13 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
 }
 
 /// Resolves the arguments, with the current secret of this machine's node.
-fn resolve(args: &PeersArgs, ctx: &CommandContext) -> Result<PeersSettings> {
-    let mut settings = match PeersSettings::new(args.clone()) {
+fn resolve(args: &PeersArgs, local: &LocalNode, ctx: &CommandContext) -> Result<PeersSettings> {
+    let mut settings = match PeersSettings::new(args.clone(), local) {
         // Retry once: the node's files can be inconsistent if it changes its secret while they are
         // being read.
-        Err(error) if Exit::of(&error) == Exit::Usage => PeersSettings::new(args.clone()),
+        Err(error) if Exit::of(&error) == Exit::Usage => {
+            PeersSettings::new(args.clone(), &ctx.refresh_local()?)
+        }
         settings => settings,
     }?;
     // For the plain table, query only the start node, which already knows which peers are up.

@@ -23,7 +23,6 @@ use crate::{
     commands::{ask_first, node_state::with_dial_advice},
     context::CommandContext,
     exit::Exit,
-    local_node::LocalNode,
     relays::Relays,
     settings::AskSettings,
 };
@@ -39,7 +38,7 @@ const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
 type Pong = (Route, Duration);
 
 pub(crate) async fn run(args: PingArgs, ctx: &CommandContext) -> Result<Exit> {
-    let settings = AskSettings::try_from(&args)?;
+    let settings = AskSettings::of_ping(&args, &ctx.local())?;
     let local = local_session(&args, &settings, ctx).await;
     let is_silent = Cell::new(false);
     let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
@@ -58,21 +57,17 @@ pub(crate) async fn run(args: PingArgs, ctx: &CommandContext) -> Result<Exit> {
         pong.map(|pong| (id, pong))
     };
     for _ in 0..args.count.get() {
-        let (node_id, pong) = match ask_first(&settings.nodes, &ping)
-            .await
-            .map_err(|it| it.downcast())
-        {
-            Ok(answer) => answer,
-            Err(Ok(error)) if is_silent.get() && settings.relay.hubs.is_some() => {
-                let is_it = |it: &GonePeer| {
-                    settings.nodes.iter().any(|node| node.id.to_string() == it.node_id)
-                };
-                return Err(with_dial_advice(error, is_it, args.network.data_dir.as_deref(), ctx)
-                    .await
-                    .into());
-            }
-            Err(error) => return Err(error.map_or_else(|it| it, Into::into)),
-        };
+        let (node_id, pong) =
+            match ask_first(&settings.nodes, &ping).await.map_err(|it| it.downcast()) {
+                Ok(answer) => answer,
+                Err(Ok(error)) if is_silent.get() && settings.relay.hubs.is_some() => {
+                    let is_it = |it: &GonePeer| {
+                        settings.nodes.iter().any(|node| node.id.to_string() == it.node_id)
+                    };
+                    return Err(with_dial_advice(error, is_it, ctx).await.into());
+                }
+                Err(error) => return Err(error.map_or_else(|it| it, Into::into)),
+            };
         writeln!(stdout(), "{}", line(&node_id, pong))?;
     }
     Ok(Exit::Ok)
@@ -84,11 +79,11 @@ async fn local_session(
     settings: &AskSettings,
     ctx: &CommandContext,
 ) -> Option<Session> {
-    let has_address = matches!(args.node.as_ref()?, PeerRef::Addr(addr) if !addr.is_empty());
+    let has_address = matches!(args.node.as_deref()?, PeerRef::Addr(addr) if !addr.is_empty());
     if has_address || args.network.relay.is_some() || args.network.no_relay {
         return None;
     }
-    let local = LocalNode::find(args.network.data_dir.as_deref()).ok()?;
+    let local = ctx.local();
     let node = local.in_network(&settings.network).ok()??;
     let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
     let client = client.with_network(settings.network.clone()).with_timeout(settings.timeout);

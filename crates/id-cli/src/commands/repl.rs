@@ -18,13 +18,11 @@ use self::{
 };
 use super::perform;
 use crate::{
-    cli::{Command, Line, LineCommand, PeersArgs, ReplArgs},
+    cli::{Command, Line, LineCommand, NodeArgs, PeersArgs, ReplArgs},
     context::CommandContext,
     exit::{CliError, Exit},
-    known::{Known, Purpose},
-    local_node::LocalNode,
-    named::{self, LocalKnown},
-    stderr,
+    known::Known,
+    resolve, stderr,
     usage::{ParseError, explain},
 };
 
@@ -33,11 +31,18 @@ const UNAVAILABLE: &str = "no node running, peers unavailable";
 /// The session's known nodes: updated by commands, read by completion.
 type Nodes = Arc<Mutex<Known>>;
 
-pub(crate) async fn run(args: ReplArgs, is_verbose: bool) -> Result<Exit> {
+pub(crate) async fn run(mut args: ReplArgs, is_verbose: bool) -> Result<Exit> {
     let nodes = Nodes::default();
-    let learned = Arc::clone(&nodes);
-    let learn = move |network: &_, found: &_| lock(&learned).learn(network, found);
-    let session = Session { ctx: CommandContext::session(is_verbose, learn)?, nodes, args };
+    // Ctrl-C ends the program until the session has installed its handlers.
+    if args.node.is_some() {
+        let ctx = CommandContext::once(is_verbose);
+        ctx.find_local(args.network.data_dir.as_deref())?;
+        let resolved =
+            resolve::nodes(NodeArgs::query(&mut args.node, &mut args.network), &ctx).await;
+        ctx.close().await;
+        resolved?;
+    }
+    let session = Session { ctx: CommandContext::session(is_verbose, nodes.clone())?, nodes, args };
     let ended = match stdin().is_terminal() && stdout().is_terminal() {
         true => session.run_interactive().await,
         false => session.run_script().await,
@@ -71,7 +76,7 @@ impl Session {
         if self.args.node.is_none() {
             self.missing()?.iter().for_each(stderr::stop);
         }
-        let prompt = editor::prompt(self.args.node.as_ref());
+        let prompt = editor::prompt(self.args.node.as_deref());
         loop {
             // The endpoint's tasks keep running on other threads while this blocks.
             let done = match tokio::task::block_in_place(|| editor.read(&prompt))? {
@@ -126,18 +131,8 @@ impl Session {
             return Ok(None);
         }
         let words = lock(&self.nodes).resolve_references(words).map_err(ParseError::Words)?;
-        let words = words.into_iter().map(Into::into).collect();
-        let mut local = LocalKnown::new(self.args.network.data_dir.clone());
-        let find = |name: &str, purpose| {
-            // The last `peers` found only live nodes.
-            let found = (purpose == Purpose::Query).then(|| lock(&self.nodes).find(name, purpose));
-            let found = found.flatten().map(|it| it.map_err(named::NotFound::Ambiguous));
-            found.or_else(|| local.find(name, purpose))
-        };
-        // Name resolution may block on a query to the local node.
-        let matches = tokio::task::block_in_place(|| {
-            named::look_up(words, &Line::matches_of, Some(&self.args.network), find)
-        })?;
+        let words: Vec<_> = words.into_iter().map(Into::into).collect();
+        let matches = Line::matches_of(&words).map_err(ParseError::Clap)?;
         let line = Line::new(matches, &self.args).map_err(ParseError::Clap)?;
         Ok(Some(line.command))
     }
@@ -170,7 +165,7 @@ impl Session {
     /// Returns an error if the local node isn't running. Not cached, because the node may start or
     /// stop during the session.
     fn missing(&self) -> Result<Option<CliError>> {
-        let local = LocalNode::find(self.args.network.data_dir.as_deref())?;
+        let local = self.ctx.find_local(self.args.network.data_dir.as_deref())?;
         let stop = || CliError { message: UNAVAILABLE.to_owned(), ..local.missing() };
         Ok((!local.runs()).then(stop))
     }

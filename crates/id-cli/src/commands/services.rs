@@ -47,6 +47,11 @@ pub(crate) async fn run(command: ServiceCommand, is_verbose: bool) -> Result<Exi
 }
 
 async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> {
+    let (ServiceCommand::Services { local, .. }
+    | ServiceCommand::Connect { local, .. }
+    | ServiceCommand::Forward { local, .. }
+    | ServiceCommand::Drain { local, .. }) = &command;
+    ctx.find_local(local.data_dir.as_deref())?;
     match command {
         ServiceCommand::Services { service, json, local } => {
             let call = Call::start(ctx, &local, "services", Request::List).await?;
@@ -54,7 +59,7 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
             // Warn about hubs only after a successful listing. An incomplete list has its own
             // message, and an isolated node cannot reach a hub anyway.
             if matches!(exit, Exit::Ok)
-                && let Some(warning) = hub_warning(local.data_dir.as_deref(), ctx).await
+                && let Some(warning) = hub_warning(ctx).await
             {
                 stderr::warning(&warning);
             }
@@ -69,8 +74,7 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
                 Response::Refused(Refusal::Unreachable) => {
                     let error = call.refused(Refusal::Unreachable);
                     let is_it = |it: &GonePeer| is_called(&it.node_id, it.name.as_deref(), &host);
-                    let data_dir = local.data_dir.as_deref();
-                    return Err(with_dial_advice(error, is_it, data_dir, ctx).await.into());
+                    return Err(with_dial_advice(error, is_it, ctx).await.into());
                 }
                 other => return Err(call.unexpected(other)),
             }
@@ -163,7 +167,7 @@ impl Call {
         subject: &str,
         request: Request,
     ) -> Result<Self> {
-        let local = LocalNode::find(args.data_dir.as_deref())?;
+        let local = ctx.local();
         let missing = || local.missing().with_hint("start `id-node`, or give its --data-dir");
         let node = local.addr().ok_or_else(missing)?;
         if local.network().and_then(|it| it.network().ok()).is_some_and(|it| !it.is_private()) {

@@ -15,7 +15,6 @@ use crate::{
     commands::{ask_first, hint},
     context::CommandContext,
     exit::Exit,
-    local_node::LocalNode,
     output::{
         fit,
         status::{Answers, StatusDocument},
@@ -29,12 +28,10 @@ use crate::{
 const MAX_NAMED: usize = 1000;
 
 pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> {
-    let settings = AskSettings::try_from(&args)?;
+    let local = ctx.local();
+    let settings = AskSettings::of_status(&args, &local)?;
     // A node reports its paths only to a caller with a key from its data directory.
-    let owners_key = || {
-        let local = LocalNode::find(args.network.data_dir.as_deref()).ok()?;
-        local.operator_key().ok()?.filter(|_| args.node.is_none())
-    };
+    let owners_key = || local.operator_key().ok()?.filter(|_| args.node.is_none());
     let key = settings.key.clone().or_else(owners_key);
     let endpoint = ctx.endpoint(settings.relay.clone(), key).await?;
     ctx.locate(&endpoint, &settings.network, &settings.nodes);
@@ -42,8 +39,7 @@ pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> 
         Client::new(endpoint).with_network(settings.network.clone()).with_timeout(settings.timeout);
     let answers =
         ask_first(&settings.nodes, |node| ask(client.clone(), node, ctx.is_verbose)).await?;
-    let local = LocalNode::find(args.network.data_dir.as_deref()).ok();
-    let local = local.filter(|it| it.addr().is_some_and(|addr| addr.id == answers.node_id));
+    let local = Some(local).filter(|it| it.addr().is_some_and(|addr| addr.id == answers.node_id));
     let document = StatusDocument::new(&answers, SystemTime::now());
     let document = document.with_page(local.and_then(|it| it.http()));
     match args.json {

@@ -13,14 +13,13 @@ use crate::{
     commands::{ask_first, not_reached},
     context::CommandContext,
     exit::{CliError, Exit},
-    local_node::LocalNode,
     relays::KnownHubs,
     settings::TicketSettings,
     stderr,
 };
 
 pub(crate) async fn run(args: TicketArgs, ctx: &CommandContext) -> Result<Exit> {
-    let settings = TicketSettings::new(&args)?;
+    let settings = TicketSettings::new(&args, &ctx.local())?;
     let ask = &settings.ask;
     let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint).with_network(ask.network.clone()).with_timeout(ask.timeout);
@@ -38,8 +37,7 @@ pub(crate) async fn run(args: TicketArgs, ctx: &CommandContext) -> Result<Exit> 
         addr =
             ask.relay.servers.urls().into_iter().take(1).fold(addr, EndpointAddr::with_relay_url);
     }
-    let local = LocalNode::find(args.network.data_dir.as_deref()).ok();
-    let known = KnownHubs::saved(local.as_ref().and_then(LocalNode::data_dir), &ask.network);
+    let known = KnownHubs::saved(ctx.local().data_dir(), &ask.network);
     if !known.hubs.is_empty() {
         addr = with_hubs(&addr, &whoami, &known);
     }

@@ -25,12 +25,11 @@ use tokio::time::{Instant, sleep};
 
 use self::{
     departures::Departures,
-    events::{Events, Notice, http_addr},
+    events::{Events, Notice},
     rounds::{Reached, Rounds, Tally},
     schedule::MAX_NAMED,
 };
 use super::{
-    find_network,
     node_state::{TableWait, absence, incomplete},
     not_reached,
 };
@@ -58,18 +57,15 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
     if let Some(command) = &args.exec {
         return exec::run(command, args, ctx).await;
     }
-    let mut args = args.clone();
-    find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, ctx).await?;
-    let settings = WatchSettings::new(&args)?;
+    let settings = WatchSettings::new(args, &ctx.local())?;
     let interrupt = ctx.interrupts.listen()?;
     let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
     ctx.locate(&endpoint, &settings.network, &settings.seeds);
     let header = Header::new(TOOL, &settings.network, SystemTime::now());
     let seeds = settings.seeds.iter().map(|seed| seed.id);
-    let data_dir = &args.network.data_dir;
-    let has_events = settings.is_local && http_addr(data_dir.as_deref()).is_ok();
+    let has_events = settings.is_local && ctx.local().http().is_some();
     let watch = Watch {
-        events: has_events.then(|| Events::follow(data_dir.clone())),
+        events: has_events.then(|| Events::follow(ctx.local())),
         is_disconnected: false,
         printer: Printer::start(settings.json, &header)?,
         rounds: Rounds::new(settings.every, seeds),

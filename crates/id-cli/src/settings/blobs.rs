@@ -30,23 +30,22 @@ impl AskSettings {
         node: Option<&PeerRef>,
         args: &StoreArgs,
         purpose: Purpose,
+        local: &LocalNode,
     ) -> Result<Self> {
-        let network = network(&args.network, node.into_iter())?;
+        let network = network(&args.network, local, node)?;
         let key = args.key.as_deref().map(given_key).transpose()?;
         let timeout = args.timeout;
         if let Some(node) = node {
-            let relay = relay(&args.network, &network, [node])?;
+            let relay = relay(&args.network, local, &network, [node])?;
             // Writing needs a stable key that the node can allow.
-            let operators =
-                || LocalNode::find(args.network.data_dir.as_deref()).ok()?.operator_key().ok()?;
+            let operators = || local.operator_key().ok()?;
             let key = key.or_else(|| operators().filter(|_| purpose == Purpose::Write));
             return Ok(Self { nodes: named(node, &relay.servers), key, relay, network, timeout });
         }
-        let local = LocalNode::find(args.network.data_dir.as_deref())?;
         let nodes = vec![local.required(&network)?];
         let key = match (key, purpose) {
             (Some(key), _) => Some(key),
-            (None, Purpose::Write) => Some(operators(&local)?),
+            (None, Purpose::Write) => Some(operators(local)?),
             (None, Purpose::Read) => local.key(),
         };
         // The local node needs no relay.
@@ -89,7 +88,7 @@ pub(crate) struct PutSettings {
 }
 
 impl PutSettings {
-    pub(crate) fn new(args: &PutArgs) -> Result<Self> {
+    pub(crate) fn new(args: &PutArgs, local: &LocalNode) -> Result<Self> {
         let source = |text: &OsString| match args.recursive {
             true => PutSource::new(text),
             false => to_put(text, Path::exists).map(PutSource::File),
@@ -98,7 +97,7 @@ impl PutSettings {
             sources: args.files.iter().map(source).collect::<Result<_, _>>()?,
             is_recursive: args.recursive,
             if_taken: if_taken(args.force),
-            ask: AskSettings::file_store(args.to.as_ref(), &args.ask, Purpose::Write)?,
+            ask: AskSettings::file_store(args.to.as_deref(), &args.ask, Purpose::Write, local)?,
         })
     }
 }
@@ -167,18 +166,18 @@ pub(crate) enum Sources {
 }
 
 impl Sources {
-    pub(crate) fn new(from: Option<&From>, args: &StoreArgs) -> Result<Self> {
+    pub(crate) fn new(from: Option<&From>, args: &StoreArgs, local: &LocalNode) -> Result<Self> {
         match from {
             Some(From::Any) => {
-                let mut ask = AskSettings::file_store(None, args, Purpose::Read)?;
+                let mut ask = AskSettings::file_store(None, args, Purpose::Read, local)?;
                 // Its peers may be remote, and need relays.
-                ask.relay = relay(&args.network, &ask.network, [])?;
+                ask.relay = relay(&args.network, local, &ask.network, [])?;
                 Ok(Self::Any(ask))
             }
             Some(From::Node(node)) => {
-                AskSettings::file_store(Some(node), args, Purpose::Read).map(Self::BlobNode)
+                AskSettings::file_store(Some(node), args, Purpose::Read, local).map(Self::BlobNode)
             }
-            None => AskSettings::file_store(None, args, Purpose::Read).map(Self::BlobNode),
+            None => AskSettings::file_store(None, args, Purpose::Read, local).map(Self::BlobNode),
         }
     }
 }
@@ -194,7 +193,7 @@ pub(crate) struct GetSettings {
 }
 
 impl GetSettings {
-    pub(crate) fn new(args: &GetArgs) -> Result<Self> {
+    pub(crate) fn new(args: &GetArgs, local: &LocalNode) -> Result<Self> {
         let (keys, target) = to_get(&args.blob, Path::is_dir)?;
         if let Target::File(path) = &target
             && path.exists()
@@ -202,7 +201,7 @@ impl GetSettings {
         {
             return Err(already_exists(path).into());
         }
-        let sources = Sources::new(args.from.as_ref(), &args.ask)?;
+        let sources = Sources::new(args.from.as_ref(), &args.ask, local)?;
         Ok(Self { keys, target, if_taken: if_taken(args.force), sources })
     }
 }

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     cli::{From, GetArgs},
     exit::CliError,
+    local_node::LocalNode,
 };
 
 /// An argument of `put`.
@@ -88,11 +89,11 @@ pub(crate) struct GetFolderSettings {
 }
 
 impl GetFolderSettings {
-    pub(crate) fn new(args: &GetArgs) -> Result<Self> {
+    pub(crate) fn new(args: &GetArgs, local: &LocalNode) -> Result<Self> {
         let (prefixes, target) = folder_to_get(&args.blob)?;
         let node = match &args.from {
             None => None,
-            Some(From::Node(node)) => Some(node),
+            Some(From::Node(node)) => Some(&**node),
             Some(From::Any) => {
                 return Err(CliError::usage(
                     "-r needs a single source node, because names differ between nodes",
@@ -101,7 +102,7 @@ impl GetFolderSettings {
                 .into());
             }
         };
-        let ask = AskSettings::file_store(node, &args.ask, Purpose::Read)?;
+        let ask = AskSettings::file_store(node, &args.ask, Purpose::Read, local)?;
         Ok(Self { prefixes, target, if_taken: if_taken(args.force), ask })
     }
 }

@@ -37,22 +37,25 @@ pub(crate) struct Receiver {
 }
 
 /// Returns the requested import, if any. Fails if the arguments are invalid.
-pub(super) fn handover(args: &PeersArgs, network: &Network) -> Result<Option<Handover>> {
+pub(super) fn handover(
+    args: &PeersArgs,
+    local: &LocalNode,
+    network: &Network,
+) -> Result<Option<Handover>> {
     match (&args.discover_to, &args.operator_key) {
         (Some(node), Some(key)) => {
-            let relay = relay(&args.network, network, [node])?;
+            let relay = relay(&args.network, local, network, [&**node])?;
             to_node(node, key, relay, network).map(Some)
         }
-        _ if args.discover => to_local(args.network.data_dir.as_deref(), network).map(Some),
+        _ if args.discover => to_local(local, network).map(Some),
         _ => Ok(None),
     }
 }
 
-fn to_local(data_dir: Option<&Path>, network: &Network) -> Result<Handover> {
-    let local = LocalNode::find(data_dir)?;
+fn to_local(local: &LocalNode, network: &Network) -> Result<Handover> {
     let to = match local.in_network(network)? {
         // The local node needs no relay.
-        Some(node) => local_key(&local).map(|key| Receiver { node, key, relay: Relays::NONE }),
+        Some(node) => local_key(local).map(|key| Receiver { node, key, relay: Relays::NONE }),
         None => Err(local.missing()),
     };
     Ok(Handover { whose: "this machine's node".to_owned(), to })

@@ -16,7 +16,7 @@ use id_client::{
 };
 use id_node::{config::read_secret, text::seen};
 
-use super::{bootstrap, limits, max_concurrency, relay, variable};
+use super::{limits, max_concurrency, network, relay, variable};
 use crate::{
     cli::{NetworkArgs, WatchArgs},
     local_node::LocalNode,
@@ -49,25 +49,21 @@ pub(crate) struct WatchSettings {
 }
 
 impl WatchSettings {
-    pub(crate) fn new(args: &WatchArgs) -> Result<Self> {
-        let (bootstrap, network) = bootstrap(&args.crawl, args.node.as_ref(), &args.network)?;
-        let node = args.node.as_ref().map(PeerRef::addrs);
-        let more = bootstrap.iter().flat_map(PeerRef::addrs).cloned().collect();
-        let (mut key, mut is_local) = (None, false);
-        let local = || {
-            let local = LocalNode::find(args.network.data_dir.as_deref())?;
-            (key, is_local) = (local.key(), local.runs());
-            Ok(local)
-        };
+    pub(crate) fn new(args: &WatchArgs, local: &LocalNode) -> Result<Self> {
+        let (node, bootstrap) = (args.node.as_deref(), args.crawl.bootstrap_peers());
+        let given = node.into_iter().chain(bootstrap.clone());
+        let network = network(&args.network, local, given.clone())?;
+        let more = bootstrap.flat_map(PeerRef::addrs).cloned().collect();
         let (Source::Rpc(seeds) | Source::Gossip(seeds)) =
-            Source::choose(Wanted::Rpc, node, more, local, &network)?;
+            Source::choose(Wanted::Rpc, node.map(PeerRef::addrs), more, local, &network)?;
+        let is_local = node.is_none() && local.runs();
         Ok(Self {
             seeds,
             is_local,
-            key,
-            relay: relay(&args.network, &network, args.node.iter().chain(&bootstrap))?,
-            data_dir: LocalNode::find(args.network.data_dir.as_deref())?.data_dir().map(Into::into),
-            secrets: SecretSource::of(&args.network, &network),
+            key: local.key().filter(|_| is_local),
+            relay: relay(&args.network, local, &network, given)?,
+            data_dir: local.data_dir().map(Into::into),
+            secrets: SecretSource::of(&args.network, local, &network),
             network,
             limits: limits(&args.crawl),
             max_concurrency: max_concurrency(&args.crawl),
@@ -81,15 +77,14 @@ impl WatchSettings {
 /// A source of a private network's current secret, which can change during a watch.
 #[derive(Debug)]
 pub(crate) enum SecretSource {
-    /// The local node, with the value of `--data-dir`.
-    LocalNode(Option<PathBuf>),
+    LocalNode(LocalNode),
     File(PathBuf),
 }
 
 impl SecretSource {
     /// Returns the local node if it has the secret of `network`, else the secret file.
-    fn of(args: &NetworkArgs, network: &Network) -> Option<Self> {
-        let local = Self::LocalNode(args.data_dir.clone());
+    fn of(args: &NetworkArgs, local: &LocalNode, network: &Network) -> Option<Self> {
+        let local = Self::LocalNode(local.clone());
         let has_secret = |own: Network| {
             own.tag() == network.tag() || own.accepted().iter().any(|it| it.tag() == network.tag())
         };
@@ -104,8 +99,8 @@ impl SecretSource {
     /// Returns `network` with its current secrets, or `None` if they are unavailable.
     pub(crate) fn read(&self, network: &Network) -> Option<Network> {
         let current = match self {
-            Self::LocalNode(data_dir) => {
-                let local = LocalNode::find(data_dir.as_deref()).ok()?;
+            Self::LocalNode(local) => {
+                let local = local.find_again().ok()?;
                 local.with_other_secrets(local.network()?.network().ok()?)
             }
             // A pipe can be read only once.

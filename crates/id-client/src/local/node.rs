@@ -109,6 +109,11 @@ impl LocalNode {
             || keyring().and_then(|it| it.networks().ok()).is_some_and(knows_both)
     }
 
+    /// Returns the network of the running node, if that has no secret. Any user can tell.
+    pub fn open_network(&self) -> Option<Network> {
+        Network::open(&self.runtime.as_ref()?.topic).ok().filter(|it| self.is_in(it))
+    }
+
     /// Returns the node's current or last network, if readable.
     pub fn network(&self) -> Option<Invitation> {
         self.data_dir.as_deref().and_then(|dir| last_network(dir).ok()?)

@@ -25,9 +25,13 @@ pub(super) enum Location {
 
 impl Location {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
+        #[cfg(all(target_family = "wasm", target_os = "unknown"))]
         let peer = text.parse().map(Self::Peer);
         #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
-        let peer = peer.or_else(|error| crate::hosts::seed(text).map(Self::Host).ok_or(error));
+        let peer = text.parse().map(|address| match address {
+            crate::hosts::NodeAddress::Peer(peer) => Self::Peer(peer),
+            crate::hosts::NodeAddress::Host(seed) => Self::Host(seed),
+        });
         peer.map_err(|error: id_proto::ParsePeerError| error.to_string())
     }
 
@@ -165,8 +169,7 @@ mod native {
             let why = format!("no node runs on this machine{}", place.collect::<String>());
             return Err(AskError::new(FailKind::NoAddress, why));
         };
-        let open = Network::open(&runtime.topic).ok().filter(|it| node.is_in(it));
-        let network = match network.or(open) {
+        let network = match network.or_else(|| node.open_network()) {
             Some(network) => network,
             None => {
                 let saved = last_network(dir).map_err(|error| error.to_string());

@@ -25,7 +25,7 @@ pub(crate) async fn run(args: GetArgs, ctx: &CommandContext) -> Result<Exit> {
     {
         return Ok(exit);
     }
-    let settings = GetSettings::new(&args)?;
+    let settings = GetSettings::new(&args, &ctx.local())?;
     let (blob, node) = located(&settings.keys, &settings.sources, ctx).await?;
     match settings.target {
         Target::Stdout => to_stdout(&blob, &node.peer, args.progress).await?,
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: GetArgs, ctx: &CommandContext) -> Result<Exit> {
 }
 
 pub(crate) async fn cat(args: CatArgs, ctx: &CommandContext) -> Result<Exit> {
-    let sources = Sources::new(args.from.as_ref(), &args.ask)?;
+    let sources = Sources::new(args.from.as_ref(), &args.ask, &ctx.local())?;
     let (blob, node) = located(&blob_keys(&args.blob)?, &sources, ctx).await?;
     to_stdout(&blob, &node.peer, ProgressMode::None).await?;
     Ok(Exit::Ok)

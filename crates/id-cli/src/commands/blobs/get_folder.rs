@@ -35,7 +35,7 @@ struct Planned {
 
 /// Fetches a folder. Returns `None` if no name has its prefix.
 pub(super) async fn run(args: &GetArgs, ctx: &CommandContext) -> Result<Option<Exit>> {
-    let settings = GetFolderSettings::new(args)?;
+    let settings = GetFolderSettings::new(args, &ctx.local())?;
     let mut node = BlobNode::reach(&settings.ask, ctx).await?;
     let has_modes = node.stores_modes().await?;
     let files = files(&node, &settings.prefixes, has_modes).await?;

@@ -11,7 +11,8 @@ use crate::{
 };
 
 pub(crate) async fn run(args: LsArgs, ctx: &CommandContext) -> Result<Exit> {
-    let ask = AskSettings::file_store(args.at.at.as_ref(), &args.at.ask, Purpose::Read)?;
+    let ask =
+        AskSettings::file_store(args.at.at.as_deref(), &args.at.ask, Purpose::Read, &ctx.local())?;
     let node = BlobNode::reach(&ask, ctx).await?;
     let prefixes = match &args.prefix {
         Some(prefix) => spellings(prefix).iter().map(ToString::to_string).collect(),

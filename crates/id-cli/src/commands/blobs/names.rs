@@ -31,7 +31,7 @@ pub(crate) async fn cp(args: CpArgs, ctx: &CommandContext) -> Result<Exit> {
 }
 
 pub(super) async fn writable(at: &AtArgs, ctx: &CommandContext) -> Result<BlobNode> {
-    let ask = AskSettings::file_store(at.at.as_ref(), &at.ask, Purpose::Write)?;
+    let ask = AskSettings::file_store(at.at.as_deref(), &at.ask, Purpose::Write, &ctx.local())?;
     BlobNode::reach(&ask, ctx).await
 }
 

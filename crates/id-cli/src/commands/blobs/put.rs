@@ -39,7 +39,7 @@ const PUBLIC_WARNING: &str = "the node is in a public network: anyone can list a
 
 /// Puts files, stopping at the first failure.
 pub(crate) async fn run(args: PutArgs, ctx: &CommandContext) -> Result<Exit> {
-    let settings = PutSettings::new(&args)?;
+    let settings = PutSettings::new(&args, &ctx.local())?;
     let (files, n_withheld) = files(&settings, &args, ctx)?;
     let node = BlobNode::reach(&settings.ask, ctx).await?;
     if !files.is_empty() && node.is_public(&settings.ask.network).await {

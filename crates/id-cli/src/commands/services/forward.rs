@@ -20,7 +20,6 @@ use crate::{
     commands::node_state::with_dial_advice,
     context::CommandContext,
     exit::{CliError, Exit},
-    local_node::LocalNode,
     stderr,
 };
 
@@ -49,12 +48,12 @@ pub(super) async fn run(
     };
     writeln!(stdout(), "listening: {addr}")?;
     loop {
-        print_warnings(&mut call, hosts, ctx, local).await?;
+        print_warnings(&mut call, hosts, ctx).await?;
         stderr::warning("this machine's node has closed the port; waiting for it");
         call = loop {
             sleep(POLL_INTERVAL).await;
             // Under another identity, the node may be in another network.
-            let found = LocalNode::find(local.data_dir.as_deref()).ok().and_then(|it| it.addr());
+            let found = ctx.refresh_local().ok().and_then(|it| it.addr());
             if found.is_none_or(|it| it.id != node) {
                 continue;
             }
@@ -72,12 +71,7 @@ pub(super) async fn run(
 }
 
 /// Prints the node's refusals until it closes the connection.
-async fn print_warnings(
-    call: &mut Call,
-    hosts: &[Principal],
-    ctx: &CommandContext,
-    local: &LocalArgs,
-) -> Result<()> {
+async fn print_warnings(call: &mut Call, hosts: &[Principal], ctx: &CommandContext) -> Result<()> {
     let mut last: Option<(Refusal, Instant)> = None;
     while let Ok(response) = call.next().await {
         let Response::Refused(refusal) = response else { return Err(call.unexpected(response)) };
@@ -89,7 +83,7 @@ async fn print_warnings(
         } else if last.is_none_or(|(it, at)| it != refusal || at.elapsed() >= REPEAT_AFTER) {
             let mut error = CliError { hint: None, ..call.refused(refusal) };
             if refusal == Refusal::Unreachable {
-                error = with_dial_advice(error, |_| false, local.data_dir.as_deref(), ctx).await;
+                error = with_dial_advice(error, |_| false, ctx).await;
             }
             let hint = error.hint.map(|it| format!("; {it}")).unwrap_or_default();
             stderr::warning(&format!("{}{hint}", error.message));

@@ -3,7 +3,6 @@
 use std::{
     future::{pending, poll_fn},
     net::SocketAddr,
-    path::{Path, PathBuf},
     pin::Pin,
     time::Duration,
 };
@@ -63,11 +62,11 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn follow(data_dir: Option<PathBuf>) -> Self {
+    pub(super) fn follow(local: LocalNode) -> Self {
         // The node keeps the events for a reader that is behind.
         let (sender, notices) = mpsc::channel(1);
         let follower = Follower {
-            data_dir,
+            local,
             sender,
             last: String::new(),
             is_connected: None,
@@ -88,8 +87,7 @@ impl Events {
 }
 
 /// Returns the local node's HTTP address.
-pub(super) fn http_addr(data_dir: Option<&Path>) -> Result<SocketAddr> {
-    let local = LocalNode::find(data_dir)?;
+pub(super) fn http_addr(local: &LocalNode) -> Result<SocketAddr> {
     if !local.runs() {
         return Err(local.missing().into());
     }
@@ -99,7 +97,7 @@ pub(super) fn http_addr(data_dir: Option<&Path>) -> Result<SocketAddr> {
 }
 
 struct Follower {
-    data_dir: Option<PathBuf>,
+    local: LocalNode,
     sender: mpsc::Sender<Notice>,
     /// The id of the last event.
     last: String,
@@ -126,7 +124,7 @@ impl Follower {
 
     /// Passes events on until the node closes the stream.
     async fn read(&mut self) -> Result<()> {
-        let http = http_addr(self.data_dir.as_deref())?;
+        let http = http_addr(&self.local.find_again()?)?;
         let (mut body, _connection) = get(http, &format!("/events?after={}", self.last)).await?;
         if self.told.is_none() {
             // A failure must not keep events from the handler, which still gets `missed`.

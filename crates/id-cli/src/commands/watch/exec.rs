@@ -32,8 +32,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) async fn run(command: &str, args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> {
     let mut interrupt = ctx.interrupts.listen()?;
     // A node that is down at the start is an error; later it is assumed to be restarting.
-    http_addr(args.network.data_dir.as_deref())?;
-    let mut events = Events::follow(args.network.data_dir.clone());
+    http_addr(&ctx.local())?;
+    let mut events = Events::follow(ctx.local());
     let mut handler = Handler { command, json: args.json, has_warned: false };
     let following = async {
         loop {

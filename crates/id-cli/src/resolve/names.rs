@@ -1,0 +1,108 @@
+//! Peers that are given by name, by id prefix or by bare id.
+
+use std::{future::ready, time::Duration};
+
+use futures::{StreamExt, TryStreamExt};
+use id_client::{
+    Client, FailKind, MAX_ENTRIES,
+    id_proto::{Network, PeerRef, PeerState},
+};
+use id_node::roster::InviteState;
+
+use crate::{
+    clock::unix_now,
+    context::CommandContext,
+    exit::CliError,
+    known::{Known, Purpose, is_called},
+    relays::Relays,
+};
+
+/// Timeout of the query to the local node.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The nodes that a command may name: those of a session's last `peers`, and those of this
+/// machine's node.
+pub(super) struct Names<'a> {
+    purpose: Purpose,
+    ctx: &'a CommandContext,
+    /// The result of the query to this machine's node, once it has been made.
+    local: Option<Option<Known>>,
+}
+
+impl<'a> Names<'a> {
+    pub(super) fn new(purpose: Purpose, ctx: &'a CommandContext) -> Self {
+        Self { purpose, ctx, local: None }
+    }
+
+    /// Returns the node called `name`. Fails if several are, or if only an open invitation is.
+    pub(super) async fn find(&mut self, name: &str) -> Result<Option<PeerRef>, CliError> {
+        let purpose = self.purpose;
+        // The last `peers` found only live nodes.
+        if purpose == Purpose::Query
+            && let Some(found) = self.ctx.listed().and_then(|it| it.find(name, purpose))
+        {
+            return found.map(Some);
+        }
+        if self.local.is_none() {
+            self.local = Some(ask(self.ctx).await);
+            self.ctx.tidy().await;
+        }
+        let Some(Some(known)) = &self.local else { return Ok(None) };
+        let at_ip = || known.find_at(name.parse().ok().filter(|_| purpose == Purpose::Diagnose)?);
+        let found = at_ip().or_else(|| known.find(name, purpose));
+        if found.is_none() && purpose == Purpose::Authorize && self.is_invited(name) {
+            let error = CliError::usage(format!("`{name}` is invited, but has not joined yet"));
+            let hint = format!("withdraw its invitation with `id-cli revoke --invitation {name}`");
+            return Err(error.with_hint(hint));
+        }
+        found.transpose()
+    }
+
+    /// Returns the error for a name that [`Self::find`] has not found, and that is no node for
+    /// the reason `why`.
+    pub(super) fn unknown(&self, name: &str, why: &str) -> CliError {
+        match self.local {
+            Some(Some(_)) => CliError::usage(format!("this machine's node knows no `{name}`"))
+                .with_hint(
+                    "`id-cli peers` lists the known names; or give a node id, id@ip:port or a ticket",
+                ),
+            _ => CliError::usage(why).with_hint(crate::usage::NODE_HINT),
+        }
+    }
+
+    /// Returns whether an open invitation has this name.
+    fn is_invited(&self, name: &str) -> bool {
+        let roster = self.ctx.local().roster();
+        let mut invitations = roster.iter().flat_map(|it| it.invitations());
+        invitations.any(|(key, it)| {
+            it.state(unix_now()) == InviteState::Open
+                && is_called(&key.to_string(), it.name.as_deref(), name)
+        })
+    }
+}
+
+/// Queries this machine's node for the nodes that it knows.
+async fn ask(ctx: &CommandContext) -> Option<Known> {
+    let local = ctx.local();
+    let node = local.addr()?;
+    let network = local.network().and_then(|names| names.network().ok());
+    let network = local.with_other_secrets(network.unwrap_or_else(Network::public));
+    let client = Client::new(ctx.own_endpoint(Relays::NONE, local.key()).await.ok()?);
+    let client = client.with_network(network.clone()).with_timeout(TIMEOUT);
+    let session = client.connect(node.clone()).await.ok()?;
+    let live = client.list_peers_over(&session, MAX_ENTRIES).map_ok(|entry| entry.announcement);
+    // If the node responds `Busy` because its table is still filling, use the entries received so
+    // far.
+    let live = live.take_while(|it| ready(!matches!(it, Err(it) if it.kind == FailKind::Busy)));
+    let (live, states, paths) =
+        tokio::join!(live.try_collect(), session.states(), session.peer_paths());
+    // Skip revoked peers. They have released their names, which are resolved through the roster
+    // instead. Earlier releases report neither states nor paths.
+    let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
+    let gone = states.unwrap_or_default().into_iter().filter(|it| is_gone(it.state));
+    let gone = gone.map(|it| it.entry.announcement).collect();
+    let mut known = Known::of_node(&network, &node, live.ok()?, gone);
+    known.add_paths(&paths.unwrap_or_default());
+    known.add_listed(&network, local.roster().as_ref(), &local.keyring_ids());
+    Some(known)
+}
