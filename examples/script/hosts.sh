@@ -2,20 +2,30 @@
 # Prints the peers of this machine's node as lines of /etc/hosts: the machine `cellar` becomes
 # `cellar.id`, and `db.lan` becomes `db.lan.id`.
 #
-#   { grep -v '\.id$' /etc/hosts; hosts.sh; } >/tmp/hosts && sudo cp /tmp/hosts /etc/hosts
+#   sudo sh hosts.sh --update /etc/hosts
 #
-# usage: hosts.sh [--ids] [ARGUMENTS of id-cli peers]     --ids appends `# NODE_ID` to each line
+# usage: hosts.sh [--ids] [--update FILE] [ARGUMENTS of id-cli peers]
+#   --ids          appends `# NODE_ID` to each line
+#   --update FILE  replaces the lines between two marks in FILE instead of printing, and adds the
+#                  marks if it has none. All other lines stay.
 #
 # Names are never rewritten. A peer is skipped, with a warning, if its name is not a valid host
-# name, if another peer has the same name in any case, or if no address leads to it, as behind NAT.
+# name, if another peer has the same name in any case, or if no address leads to it, as behind NAT
+# or a firewall.
 #
 # Fails unless this machine's node runs. To list another node's peers, set ID_CLI_LOCAL=false.
 #
 # For private networks: on the public one, any peer can claim any name. Needs jq.
 set -eu
 export ID_CLI_LOCAL="${ID_CLI_LOCAL:-true}"
-ids=false
-[ "${1-}" != --ids ] || { ids=true; shift; }
+ids=false file=
+while :; do
+    case "${1-}" in
+        --ids) ids=true; shift ;;
+        --update) file=${2:?--update needs a file}; shift 2 ;;
+        *) break ;;
+    esac
+done
 
 # A failed or partial listing ends the script, because it could hide a duplicate.
 peers=$(id-cli peers --json --probe --progress none "$@")
@@ -26,9 +36,21 @@ lines=$(printf '%s\n' "$peers" | jq -r --argjson ids "$ids" '
   | def skip($why): "! skipped \(.node_id[:10]) \(.name | gsub("[^ -~]"; "?") | tojson): \($why)";
     if .name | is_host_name | not then skip("not a valid host name")
     elif $count > 1 then skip("duplicate name")
-    elif .direct_ip == null then skip("no address of its own; use id-cli forward, or ssh-config.sh --services")
+    elif .direct_ip == null then skip("no tested address; open its UDP port in its firewall, or use id-cli forward, or ssh-config.sh --services")
     else "\(.direct_ip) \(.name).id" + (if $ids then " # \(.node_id)" else "" end)
     end')
 
 printf '%s\n' "$lines" | sed -n 's/^! /warning: /p' >&2
-printf '%s\n' "$lines" | sed '/^! /d; /^$/d'
+hosts() { printf '%s\n' "$lines" | sed '/^! /d; /^$/d'; }
+[ -n "$file" ] || { hosts; exit; }
+
+begin='# BEGIN id peers' end='# END id peers'
+block=$(echo "$begin"; hosts; echo "$end")
+updated=$(block=$block awk -v begin="$begin" -v end="$end" '
+  $0 == begin { if (inside) exit; inside = 1; if (!found++) print ENVIRON["block"]; next }
+  $0 == end && inside { inside = 0; next }
+  !inside { print }
+  END { if (inside) exit 1; if (!found) print ENVIRON["block"] }' "$file") ||
+    { echo "error: $file is unreadable, or lacks the line '$end'; it is unchanged" >&2; exit 1; }
+# The file is written in place, because a container's /etc/hosts cannot be replaced.
+[ "$updated" = "$(cat "$file")" ] || printf '%s\n' "$updated" >"$file"

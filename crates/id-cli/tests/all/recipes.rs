@@ -118,6 +118,26 @@ fn hosts_skips_a_peer_behind_nat() {
 
 #[test]
 #[ignore = "needs jq"]
+fn hosts_updates_only_its_own_block() {
+    let shell = Shell::listing(&named(&["db", "web"]), 0);
+    let (file, theirs) = (shell.0.path().join("hosts"), "10.0.0.9 kasir.example.co.id\n");
+    let update = |flags: &str, before: Option<&str>| {
+        before.inspect(|text| fs::write(&file, text).unwrap());
+        let code = shell.run(&format!("sh hosts.sh {flags} --update hosts")).code;
+        (code, fs::read_to_string(&file).unwrap())
+    };
+    let block = "# BEGIN id peers\n192.0.2.1 db.id\n192.0.2.2 web.id\n# END id peers\n";
+    let with_ids = update("--ids", Some(theirs));
+    assert_eq!(update("--ids", None), with_ids);
+    assert_eq!(update("", None), (Some(0), format!("{theirs}{block}")));
+    let outdated = format!("# BEGIN id peers\n192.0.2.7 old.id\n# END id peers\n{theirs}");
+    assert_eq!(update("", Some(&outdated)), (Some(0), format!("{block}{theirs}")));
+    let unclosed = format!("# BEGIN id peers\n{theirs}");
+    assert_eq!(update("", Some(&unclosed)), (Some(1), unclosed));
+}
+
+#[test]
+#[ignore = "needs jq"]
 fn partial_listing_fails_both_scripts() {
     let shell = Shell::listing(&named(&["db"]), 4);
     for script in ["sh hosts.sh", "sh ssh-config.sh"] {
