@@ -7,7 +7,7 @@ use id_render::model;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
-    difference::{Change, Difference, EdgeDifference, doubts},
+    difference::{Change, Difference, EdgeDifference, FIELDS, doubts},
     document::{Document, Peer, read},
 };
 

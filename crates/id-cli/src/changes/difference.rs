@@ -53,6 +53,15 @@ impl<'a> Difference<'a> {
         }
     }
 
+    /// Removes the changes of `fields`.
+    pub(crate) fn without(mut self, fields: &[String]) -> Self {
+        self.changed.retain_mut(|(_, changes)| {
+            changes.retain(|change| fields.iter().all(|it| it != change.field));
+            !changes.is_empty()
+        });
+        self
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         let no_edges = EdgeDifference::default();
         let edges = self.edges.as_ref().unwrap_or(&no_edges);
@@ -77,28 +86,32 @@ fn set(edges: &[(String, String)]) -> BTreeSet<(&str, &str)> {
     edges.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect()
 }
 
-/// Returns the compared fields, in output order.
-fn fields(peer: &Peer) -> [(&'static str, Value); 9] {
+/// The compared fields, in output order.
+pub(crate) const FIELDS: [&str; 9] =
+    ["status", "error", "name", "blob_count", "agent", "path", "depth", "addrs", "tags"];
+
+/// Returns the values of the [`FIELDS`].
+fn values(peer: &Peer) -> [Value; FIELDS.len()] {
     let mut addrs = peer.addrs.clone();
     // Their order is irrelevant.
     addrs.iter_mut().for_each(|addrs| addrs.sort());
     [
-        ("status", json!(peer.status)),
-        ("error", json!(peer.error)),
-        ("name", json!(peer.name)),
-        ("blob_count", json!(peer.blob_count)),
-        ("agent", json!(peer.agent)),
-        ("path", json!(peer.path)),
-        ("depth", json!(peer.depth)),
-        ("addrs", json!(addrs)),
-        ("tags", json!(peer.tags.as_ref().filter(|tags| !tags.is_empty()))),
+        json!(peer.status),
+        json!(peer.error),
+        json!(peer.name),
+        json!(peer.blob_count),
+        json!(peer.agent),
+        json!(peer.path),
+        json!(peer.depth),
+        json!(addrs),
+        json!(peer.tags.as_ref().filter(|tags| !tags.is_empty())),
     ]
 }
 
 fn changes(before: &Peer, now: &Peer) -> Vec<Change> {
-    let pairs = fields(before).into_iter().zip(fields(now));
-    let changed = pairs.filter(|((_, from), (_, to))| from != to);
-    changed.map(|((field, from), (_, to))| Change { field, from, to }).collect()
+    let pairs = FIELDS.into_iter().zip(values(before).into_iter().zip(values(now)));
+    let changed = pairs.filter(|(_, (from, to))| from != to);
+    changed.map(|(field, (from, to))| Change { field, from, to }).collect()
 }
 
 /// Returns warnings about documents that aren't fully comparable.

@@ -24,7 +24,7 @@ pub(crate) fn run(args: &DiffArgs) -> Result<Exit> {
         );
     }
     changes::doubts(&a, &b).iter().for_each(|doubt| stderr::warning(doubt));
-    let difference = Difference::of(&a, &b);
+    let difference = Difference::of(&a, &b).without(&args.ignore);
     print(args, &a, &b, &difference).or_else(ignore_closed_pipe)?;
     Ok(if difference.is_empty() { Exit::Ok } else { Exit::Different })
 }

@@ -167,3 +167,22 @@ fn closed_pipe_keeps_exit_code() {
     let ended = support::ended(output);
     assert_eq!((ended.code, &*ended.err), (Some(1), ""));
 }
+
+#[test]
+fn ignored_fields_are_no_difference() {
+    let files = Files::new();
+    let version = |path: &str, name: &str| {
+        let mut peer = peer('a', name, "answered");
+        peer["path"] = path.into();
+        document(&[peer], &[])
+    };
+    for (file, path, name) in [("a", "direct", "ash"), ("b", "relay", "ash"), ("c", "relay", "elm")]
+    {
+        files.write(file, version(path, name));
+    }
+    assert_eq!(files.diff(&["a", "b"]).code, Some(1));
+    assert_eq!(files.diff(&["a", "b", "--ignore=path,addrs"]).code, Some(0));
+    let renamed = files.diff(&["a", "c", "--ignore=path"]);
+    assert!(renamed.code == Some(1) && !renamed.out.contains("relay"), "{}", renamed.out);
+    assert_eq!(files.diff(&["a", "b", "--ignore=colour"]).code, Some(2));
+}
