@@ -70,7 +70,12 @@ impl<'a> Plan<'a> {
                 false => "no node has run in that directory yet; --data-dir selects another one",
             });
         }
-        let warnings = settings.map(|it| probe::warnings(&it, &self.dir, &keys, &response));
+        let warnings = settings.map(|it| {
+            let sets_tag = keys.iter().any(|key| key.starts_with("tag"));
+            let tags = super::warnings::case_warnings(&it.tags()).into_iter().filter(|_| sets_tag);
+            let tags = tags.map(|warning| format!("warning: {warning}")).collect();
+            [probe::warnings(&it, &self.dir, &keys, &response), tags].concat()
+        });
         warnings.iter().flatten().for_each(|it| note(it));
         ensure!(
             overridden.is_empty(),

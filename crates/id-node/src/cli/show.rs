@@ -139,7 +139,7 @@ impl Report {
             network_tag: settings.network.tag().to_string(),
             is_private: settings.network.is_private(),
             settings: values.iter().map(line).collect(),
-            warnings: [&misplaced(settings), settings.layers.ignored(), &settings.hidden()]
+            warnings: [&tag_warnings(settings), settings.layers.ignored(), &settings.hidden()]
                 .concat(),
             reload: None,
             files: None,
@@ -289,7 +289,7 @@ impl Line {
     }
 }
 
-fn misplaced(settings: &Settings) -> Vec<String> {
+fn tag_warnings(settings: &Settings) -> Vec<String> {
     let tags = settings.tags();
     let keys = named_like_settings(tags.iter().map(|(key, _)| key));
     let warning = |key| {
@@ -297,7 +297,7 @@ fn misplaced(settings: &Settings) -> Vec<String> {
             "`{key}` is a tag that all peers can read, not a setting: move settings above [tag]"
         )
     };
-    keys.into_iter().map(warning).collect()
+    keys.into_iter().map(warning).chain(super::warnings::case_warnings(&tags)).collect()
 }
 
 fn name(origin: &Origin) -> &'static str {

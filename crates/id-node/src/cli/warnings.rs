@@ -59,6 +59,19 @@ pub(crate) fn warn_of_misplaced(tags: &Tags) {
     }
 }
 
+/// Returns a warning for each pair of tag keys that differ only in case.
+pub(super) fn case_warnings(tags: &Tags) -> Vec<String> {
+    let mut seen = std::collections::BTreeMap::new();
+    let warning = |(key, _): (&str, _)| {
+        let other = seen.insert(key.to_ascii_lowercase(), key.to_owned())?;
+        Some(format!(
+            "the tags `{other}` and `{key}` differ only in case, so PowerShell's ConvertFrom-Json \
+             refuses every list with this node"
+        ))
+    };
+    tags.iter().filter_map(warning).collect()
+}
+
 /// Warns of settings that have no effect.
 pub(crate) fn warn_of_ignored(settings: &Settings) {
     for warning in settings.layers.ignored() {
