@@ -72,6 +72,39 @@ impl PeerFilter {
         (self.status.is_empty() || self.status.iter().any(is_its)) && peer.matches(&self.tags)
     }
 
+    /// Returns a warning if the tags select no peer, and were probably meant to allow one of several
+    /// values.
+    pub(crate) fn mistake(&self, document: &Document, extras: &Extras) -> Option<String> {
+        let gone = || extras.absence.iter().flat_map(|it| &it.gone);
+        if document.peers.iter().any(|it| extras.matches(it, &self.tags))
+            || gone().any(|it| it.matches(&self.tags))
+        {
+            return None;
+        }
+        let all = || {
+            document
+                .peers
+                .iter()
+                .filter_map(|it| extras.tags_of(it))
+                .chain(gone().map(|it| &it.tags))
+        };
+        let required: Vec<_> = self.tags.iter().flat_map(TagFilter::required).collect();
+        let lists_values = |&(key, value): &(&str, Option<&str>)| {
+            let Some(value) = value else { return false };
+            let is_other_value = |other: &(&str, Option<&str>)| match *other {
+                (other_key, Some(other)) => other_key == key && other != value,
+                // In `role=web,batch`, the second value is read as a key.
+                (word, None) => all().any(|tags| tags.get(key).is_some_and(|it| it == word)),
+            };
+            value.contains('|') || required.iter().any(is_other_value)
+        };
+        let (key, _) = required.iter().copied().find(lists_values)?;
+        Some(format!(
+            "--tag selects no peer: `{key}` has one value, and all conditions must hold; to allow \
+             several values, use jq or one command for each"
+        ))
+    }
+
     /// Removes the peers that do not match.
     pub(crate) fn apply(&self, document: &mut Document, extras: &mut Extras) {
         document.retain(extras, |peer, extras| self.is_of(peer, extras), |it| self.is_of_gone(it));

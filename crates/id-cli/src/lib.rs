@@ -14,6 +14,7 @@ mod doctor;
 mod environment;
 mod exit;
 mod filter;
+mod http;
 mod interrupt;
 mod known;
 mod local_node;
@@ -22,6 +23,7 @@ mod progress;
 mod relays;
 mod resolve;
 mod settings;
+mod shown;
 mod source;
 mod stderr;
 #[cfg(feature = "blobs")]

@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashSet,
-    io::stderr,
+    io::{IsTerminal, stderr},
     time::{Duration, Instant},
 };
 
@@ -25,11 +25,11 @@ const BAR: &str = "{spinner} {bar:30} {pos}/{len} {wide_msg}";
 /// The style of progress output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ProgressMode {
-    /// A bar on a terminal, plain lines elsewhere
+    /// A bar and the final counts on a terminal, nothing elsewhere
     Auto,
     /// A bar, on a terminal only
     Bar,
-    /// A line every five seconds
+    /// A line every five seconds, and the final counts
     Plain,
     /// No progress, and no final counts
     None,
@@ -39,6 +39,13 @@ impl ProgressMode {
     /// Returns whether informational messages are printed.
     pub(crate) fn prints_notes(self) -> bool {
         self != Self::None
+    }
+
+    /// Returns whether progress and the final counts are printed. By default they are not if stderr
+    /// is no terminal, because cron would mail them, and some monitoring agents merge them into the
+    /// value.
+    pub(crate) fn shows_progress(self) -> bool {
+        self.prints_notes() && (self != Self::Auto || stderr().is_terminal())
     }
 }
 
@@ -69,6 +76,7 @@ impl Progress {
     /// Starts the display with all counts at zero.
     pub(crate) fn start(mode: ProgressMode) -> Self {
         let display = match mode {
+            ProgressMode::Auto if !mode.shows_progress() => Display::None,
             ProgressMode::Auto if takes_escapes(&stderr()) => bar(),
             ProgressMode::Bar => bar(),
             ProgressMode::Auto | ProgressMode::Plain => Display::Plain { last: Instant::now() },

@@ -46,6 +46,7 @@ use crate::{
     output::{EdgeUse, Format},
     progress::ProgressMode,
     relays::{KnownHubs, Relays},
+    shown::ShownNode,
     source::{Source, Wanted},
 };
 
@@ -89,9 +90,8 @@ pub(crate) struct PeersSettings {
     /// without verification.
     pub(crate) trusts_seed: bool,
     pub(crate) max_concurrency: NonZeroUsize,
-    pub(crate) min_peers: usize,
-    /// Names or id prefixes of peers that must be up.
-    pub(crate) expected: Vec<String>,
+    /// Whether the limit on peers grows with the table of this machine's node.
+    pub(crate) fits_own_table: bool,
     /// Whether to compare views.
     pub(crate) check: bool,
     /// Whether to test the addresses of the printed peers.
@@ -102,10 +102,37 @@ pub(crate) struct PeersSettings {
     pub(crate) resume: Option<PathBuf>,
     /// The node that imports the results.
     pub(crate) handover: Option<Handover>,
+    pub(crate) output: OutputSettings,
+}
+
+/// What `peers` prints, and the conditions of its exit code.
+#[derive(Debug)]
+pub(crate) struct OutputSettings {
     pub(crate) format: Format,
     /// The peers to print.
     pub(crate) only: PeerFilter,
     pub(crate) progress: ProgressMode,
+    pub(crate) min_peers: usize,
+    /// Names or id prefixes of peers that must be up.
+    pub(crate) expected: Vec<String>,
+}
+
+impl OutputSettings {
+    pub(crate) fn new(args: &PeersArgs) -> Self {
+        // Lists from files and from other programs have spaces, line breaks and empty items.
+        let names = args.expect.iter().flat_map(|it| it.lines()).map(seen);
+        let names = names.map(|it| it.trim().to_owned()).filter(|it| !it.is_empty());
+        let mut expected: Vec<_> = names.collect();
+        // An unset variable in a script must not pass the check.
+        expected.extend((expected.is_empty() && !args.expect.is_empty()).then(String::new));
+        Self {
+            format: if args.json { Format::Json } else { args.format },
+            only: PeerFilter { status: args.status.clone(), tags: args.tag.clone() },
+            progress: args.progress,
+            min_peers: args.min_peers,
+            expected,
+        }
+    }
 }
 
 /// Settings of the commands that query one node.
@@ -133,7 +160,8 @@ impl PeersSettings {
         let relay = relay(&args.network, local, &network, given)?;
         let node = node.map(|node| named(node, &relay.servers));
         let more = bootstrap.flat_map(|peers| named(peers, &relay.servers)).collect();
-        let format = if args.json { Format::Json } else { args.format };
+        let output = OutputSettings::new(&args);
+        let format = output.format;
         let is_local = node.is_none() && local.runs();
         let key = local.key().filter(|_| is_local);
         let local_dir = local.data_dir().filter(|_| is_local).map(Path::to_owned);
@@ -154,6 +182,11 @@ impl PeersSettings {
         if source == Source::Gossip(Vec::new()) && !network.is_private() && !is_chosen {
             LocalNode::foreign().map_or(Ok(()), Err)?;
         }
+        // On an open network, a crawl would dial any number of strangers. A journal fixes its limit.
+        let fits_own_table = is_local
+            && !args.limits_peers()
+            && args.resume.is_none()
+            && (network.is_private() || args.crawl.depth == 0);
         Ok(Self {
             wanted,
             source,
@@ -171,16 +204,13 @@ impl PeersSettings {
             local_dir,
             crawls,
             trusts_seed: false,
-            min_peers: args.min_peers,
-            expected: args.expect,
+            fits_own_table,
             check: args.check,
             probe: args.probe,
             shows_edges,
             resume: args.resume,
             handover,
-            only: PeerFilter { status: args.status, tags: args.tag },
-            format,
-            progress: args.progress,
+            output,
         })
     }
 }
@@ -369,7 +399,7 @@ impl AskSettings {
 /// `--max-peers`; 160 MB as JSON.
 const MAX_EDGES: usize = 1_000_000;
 
-fn shows_edges(format: Format, is_asked_for: bool) -> Result<bool, CliError> {
+pub(crate) fn shows_edges(format: Format, is_asked_for: bool) -> Result<bool, CliError> {
     match (format.edges(), is_asked_for) {
         (EdgeUse::Never, true) => Err(CliError::usage("--edges: this format has no edges")
             .with_hint("give --format json, jsonl, dot, graphml or svg")),
@@ -454,6 +484,20 @@ pub(crate) fn network_probe(
     }
     let ask = AskSettings::new(Some(node), timeout, args, local)?;
     Ok(Some(ask).filter(|ask| ask.network.is_private()))
+}
+
+/// Returns a reader of this machine's node if the command is meant for that node, and this user may
+/// not read its secret.
+pub(crate) fn shown_node(args: &NetworkArgs, local: &LocalNode) -> Result<Option<ShownNode>> {
+    let topic = args.topic.as_deref().map(seen).filter(|it| it != DEFAULT_TOPIC);
+    let is_meant =
+        args.topic.is_none() || topic.as_ref() == local.runtime.as_ref().map(|it| &it.topic);
+    let has_secret = args.topic_secret.is_some()
+        || args.topic_secret_file.is_some()
+        || ["ID_CLI_TOPIC_SECRET", "ID_CLI_TOPIC_SECRET_FILE"]
+            .into_iter()
+            .any(|it| variable(it).is_some());
+    Ok(if is_meant && !has_secret { ShownNode::of(local)? } else { None })
 }
 
 /// Returns the topic and secret from the arguments, an invitation, or the local node.

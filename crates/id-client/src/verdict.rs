@@ -252,6 +252,12 @@ impl StartNode {
         self.reading.n_omitted
     }
 
+    /// Returns the number of peers that the node has reported.
+    #[doc(hidden)]
+    pub fn table_size(&self) -> u64 {
+        self.reading.table_size
+    }
+
     /// Returns the connection, unless the last request has failed.
     pub fn session(&self) -> Option<&Session> {
         self.session.as_ref().filter(|_| !matches!(self.reading.verdict, Verdict::Failed(_)))

@@ -7,6 +7,7 @@ mod connections;
 mod documents;
 mod events;
 mod guard;
+mod local;
 mod metrics;
 mod page;
 mod targets;
@@ -31,8 +32,8 @@ use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{events::Journal, guard::guard, targets::Targets};
-use crate::data_dir::DataDir;
 pub use crate::http_address::{HostNames, Listen, ParseHostError};
+use crate::{data_dir::DataDir, shown};
 
 /// Time for the membership actor to respond before the node counts as stuck. Origin: it normally
 /// takes milliseconds; this allows for a swapping machine.
@@ -84,7 +85,7 @@ pub(crate) struct ServerState {
     /// The task that fills the journal.
     _journal_task: Option<AbortOnDropHandle<()>>,
     #[cfg(feature = "program")]
-    pub(crate) services: std::sync::OnceLock<crate::services::Metrics>,
+    pub(crate) services: std::sync::OnceLock<crate::services::Reporter>,
 }
 
 impl ServerState {
@@ -129,7 +130,10 @@ impl ServerState {
 }
 
 fn router(node: Arc<ServerState>, names: HostNames) -> Router {
-    Router::new()
+    let router = Router::new();
+    #[cfg(feature = "program")]
+    let router = router.route(shown::SERVICES_PATH, get(local::services));
+    router
         .route("/", get(async || Redirect::temporary(page::PATH)))
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -142,6 +146,8 @@ fn router(node: Arc<ServerState>, names: HostNames) -> Router {
         .route("/peers.svg", get(documents::svg))
         .route("/events", get(events::events))
         .route("/targets", get(targets::targets))
+        .route(shown::PEERS_PATH, get(local::peers))
+        .route(shown::STATUS_PATH, get(local::status))
         .fallback(not_found)
         .layer(from_fn_with_state(Arc::new(names), guard))
         .with_state(node)

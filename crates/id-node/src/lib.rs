@@ -35,6 +35,9 @@ pub mod relay;
 pub mod services;
 #[cfg(feature = "settings")]
 pub mod settings;
+#[cfg(any(feature = "http", feature = "settings"))]
+#[doc(hidden)]
+pub mod shown;
 #[cfg(feature = "settings")]
 #[doc(hidden)]
 pub mod system_service;

@@ -171,7 +171,7 @@ impl Node {
         };
         let node = Self::start(endpoint, config, tags, secrets, hosts, serve).await?;
         let services = started.expect("a running node serves");
-        node.served.services.get_or_init(|| services.metrics());
+        node.served.services.get_or_init(|| services.reporter());
         Ok((Self { _relay: relaying, ..node }, services))
     }
 

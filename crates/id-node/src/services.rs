@@ -28,6 +28,7 @@ mod program;
 mod provide;
 mod race;
 mod registry;
+mod report;
 mod spec;
 mod splice;
 mod stream;
@@ -60,7 +61,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::warn;
 
-pub(crate) use self::metrics::Metrics;
+pub(crate) use self::report::Reporter;
 use self::{
     backend::Connector, dial::Dialler, directory::Directory, metrics::Refusals, registry::Registry,
     window::Budget,
@@ -201,8 +202,8 @@ impl Services {
         (services, protocols)
     }
 
-    pub(crate) fn metrics(&self) -> Metrics {
-        Metrics(Arc::downgrade(&self.shared))
+    pub(crate) fn reporter(&self) -> Reporter {
+        Reporter(Arc::downgrade(&self.shared))
     }
 
     /// Applies new settings. A service keeps its health unless its port or check has changed.

@@ -41,6 +41,13 @@ impl TagFilter {
         }
     }
 
+    /// Returns the keys that a peer must have, each with its value unless any will do.
+    #[doc(hidden)]
+    pub fn required(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        let wanted = std::iter::once(&self.first).chain(&self.rest).filter(|it| it.is_wanted);
+        wanted.map(|it| (&*it.key, it.value.as_deref().map(str::trim_end)))
+    }
+
     /// Like [`Self::matches_all`], but looks up only the first key. All that follows it is its value.
     pub fn matches<'a>(&self, get: impl FnOnce(&str) -> Option<&'a str>) -> bool {
         let n_spanned = self.first.span(get(&self.first.key), &self.rest);

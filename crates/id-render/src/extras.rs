@@ -237,13 +237,22 @@ pub struct TagTable {
 impl TagTable {
     /// Records the tags in an announcement.
     pub fn add(&mut self, announcement: &SignedAnnouncement) {
-        let tags = announcement.tags();
+        let tags = announcement.tags().into_iter();
+        let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        self.insert(&announcement.node_id.to_string(), tags, announcement.missing_tags().is_some());
+    }
+
+    pub(crate) fn insert(
+        &mut self,
+        node_id: &str,
+        tags: BTreeMap<String, String>,
+        is_incomplete: bool,
+    ) {
         if !tags.is_empty() {
-            let tags = tags.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
-            self.by_peer.insert(announcement.node_id.to_string(), tags.collect());
+            self.by_peer.insert(node_id.to_owned(), tags);
         }
-        if announcement.missing_tags().is_some() {
-            self.incomplete.insert(announcement.node_id.to_string());
+        if is_incomplete {
+            self.incomplete.insert(node_id.to_owned());
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     time::{Duration, SystemTime},
 };
 
@@ -53,7 +54,19 @@ pub struct GonePeer {
     pub tags: BTreeMap<String, String>,
 }
 
+/// A gone peer with the address that tables show, for serialization.
+#[derive(Debug, Serialize)]
+pub(crate) struct Located<'a> {
+    #[serde(flatten)]
+    peer: &'a GonePeer,
+    ip: Option<IpAddr>,
+}
+
 impl GonePeer {
+    pub(crate) fn located(&self) -> Located<'_> {
+        Located { peer: self, ip: self.shown_address().and_then(|it| it.parse().ok()) }
+    }
+
     /// Returns whether the last tags match all `filters`. Its services count as `unreachable`.
     pub fn matches(&self, filters: &[TagFilter]) -> bool {
         services::matches(&self.tags, PeerState::Lost, filters)
@@ -91,6 +104,24 @@ impl Absence {
         self.gone.iter().filter_map(|peer| self.last.get(&peer.node_id))
     }
 
+    pub(crate) fn suspect(&mut self, node_id: String) {
+        self.suspected.insert(node_id);
+    }
+
+    /// Records a gone peer whose announcement is not at hand.
+    pub(crate) fn add_gone(&mut self, peer: GonePeer) {
+        let last = Peer {
+            name: peer.name.clone(),
+            verified: true,
+            addrs: Some(peer.addrs.clone()),
+            agent: Some(peer.agent.clone()),
+            ..Peer::unknown(peer.node_id.clone())
+        };
+        self.last.insert(peer.node_id.clone(), last);
+        self.seen_secs.insert(peer.node_id.clone(), peer.gone_secs);
+        self.gone.push(peer);
+    }
+
     /// Records a suspected peer, or one that went `gone_for` before `now`.
     pub fn add(
         &mut self,
@@ -100,8 +131,7 @@ impl Absence {
         now: SystemTime,
     ) {
         if state.is_present() {
-            self.suspected.insert(announcement.node_id.to_string());
-            return;
+            return self.suspect(announcement.node_id.to_string());
         }
         self.last.insert(announcement.node_id.to_string(), Peer::announced(announcement));
         let tags = announcement.tags().into_iter();

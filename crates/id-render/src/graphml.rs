@@ -7,11 +7,12 @@ use std::io::{self, Write};
 use crate::{
     extras::Extras,
     model::{Document, Peer},
+    text::short_id,
     xml::escape,
 };
 
 /// The name and type of each node attribute, in output order.
-const KEYS: [(&str, &str); 10] = [
+const KEYS: [(&str, &str); 12] = [
     ("name", "string"),
     ("status", "string"),
     ("error", "string"),
@@ -22,6 +23,8 @@ const KEYS: [(&str, &str); 10] = [
     ("verified", "boolean"),
     ("agent", "string"),
     ("tags", "string"),
+    ("label", "string"),
+    ("state", "string"),
 ];
 
 /// The key of the edge attribute; `age_secs` is taken by the node attribute.
@@ -69,7 +72,9 @@ fn node(peer: &Peer, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "    </node>")
 }
 
-fn values(peer: &Peer, extras: &Extras) -> [Option<String>; 10] {
+fn values(peer: &Peer, extras: &Extras) -> [Option<String>; 12] {
+    let absence = extras.absence.as_ref();
+    let state = absence.and_then(|it| it.state_of(peer).or_else(|| it.how_gone(&peer.node_id)));
     [
         peer.name.clone(),
         Some(peer.status.as_str().to_owned()),
@@ -82,6 +87,9 @@ fn values(peer: &Peer, extras: &Extras) -> [Option<String>; 10] {
         Some(peer.verified.to_string()),
         peer.agent.clone(),
         extras.tags_text(peer),
+        // Gephi shows this attribute instead of the id.
+        Some(peer.name.clone().unwrap_or_else(|| short_id(&peer.node_id).to_owned())),
+        state.map(str::to_owned),
     ]
 }
 
@@ -103,6 +111,10 @@ mod tests {
         let keys: Vec<_> = with_name("key").filter_map(|key| key.attribute("id")).collect();
         assert!(with_name("data").all(|data| keys.contains(&data.attribute("key").unwrap())));
         let bare = with_name("node").map(|node| node.children().filter(|c| c.is_element()).count());
-        assert_eq!(bare.min(), Some(4), "status, error, depth and verified are always known");
+        assert_eq!(
+            bare.min(),
+            Some(5),
+            "status, error, depth, verified and label are always known"
+        );
     }
 }

@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 use crate::{
     agreement::Check,
     extras::Extras,
-    gone::GonePeer,
+    gone::{GonePeer, Located},
     handed::HandedOver,
     model::{Counts, Crawl, Document, Edges, Header, Peer},
     sanitize,
@@ -28,7 +28,7 @@ pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -
         crawl,
         summary: extras.counts(document),
         peers: Peers { peers, extras },
-        gone: extras.absence.as_ref().map(|absence| &*absence.gone),
+        gone: extras.absence.as_ref().map(|it| it.gone.iter().map(GonePeer::located).collect()),
         edges,
         edge_ages_secs: is_wanted.then(|| document.edge_ages_secs()),
         edges_left_out: is_wanted.then(|| document.n_edges_left_out()),
@@ -59,7 +59,7 @@ struct FullDocument<'a> {
     summary: Counts<'a>,
     peers: Peers<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    gone: Option<&'a [GonePeer]>,
+    gone: Option<Vec<Located<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     edges: Option<Edges<'a>>,
     /// `null` if unknown.

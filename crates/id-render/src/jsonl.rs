@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::{
     agreement::Check,
     extras::{Extras, Tagged},
-    gone::GonePeer,
+    gone::Located,
     handed::HandedOver,
     json,
     model::{Counts, Crawl, Document, Header, Peer},
@@ -27,7 +27,7 @@ use crate::{
 enum Line<'a> {
     Version(&'a Header),
     Peer(Tagged<'a>),
-    Gone(&'a GonePeer),
+    Gone(Located<'a>),
     Edge {
         from: &'a str,
         to: &'a str,
@@ -82,7 +82,7 @@ impl<W: Write> Lines<W> {
     pub fn finish_with(mut self, document: &Document, extras: &Extras) -> io::Result<()> {
         document.peers.iter().try_for_each(|peer| self.peer_with(peer, extras))?;
         for peer in extras.absence.iter().flat_map(|absence| &absence.gone) {
-            json::line(&Line::Gone(peer), &mut self.out)?;
+            json::line(&Line::Gone(peer.located()), &mut self.out)?;
         }
         for (from, to, age_secs) in document.aged_edges() {
             json::line(&Line::Edge { from, to, age_secs }, &mut self.out)?;

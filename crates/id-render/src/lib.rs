@@ -30,6 +30,7 @@ mod handed;
 mod presence;
 mod selection;
 mod services;
+mod shown;
 
 #[cfg(any(test, feature = "test-util"))]
 pub mod samples;
@@ -41,3 +42,5 @@ pub use handed::{Handed, HandedOver};
 pub use model::{Document, Header, Peer, Status, Tool};
 pub use presence::PresenceCounts;
 pub use services::{add_last_hosts, health_symbol};
+#[doc(hidden)]
+pub use shown::NodeListing;

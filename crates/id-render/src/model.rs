@@ -276,12 +276,15 @@ impl Header {
             format_version: FORMAT_VERSION,
             generated_at: generated_at(now),
             tool,
-            network: NetworkInfo {
-                topic: network.topic().to_owned(),
-                tag: network.tag().to_string(),
-                private: network.is_private(),
-            },
+            network: network.into(),
         }
+    }
+}
+
+impl From<&Network> for NetworkInfo {
+    fn from(network: &Network) -> Self {
+        let (topic, tag) = (network.topic().to_owned(), network.tag().to_string());
+        Self { topic, tag, private: network.is_private() }
     }
 }
 
@@ -485,7 +488,7 @@ impl Peer {
             told: peer.told.map(Told::of),
             ..match &peer.announcement {
                 Some(announcement) => Self::announced(announcement),
-                None => Self::unknown(&peer.node_id),
+                None => Self::unknown(peer.node_id.to_string()),
             }
         }
         .routed(peer.route)
@@ -522,13 +525,13 @@ impl Peer {
             verified: true,
             addrs: Some(announcement.addrs.iter().map(addr_text).collect()),
             agent: Some(announcement.agent.clone()),
-            ..Self::unknown(&announcement.node_id)
+            ..Self::unknown(announcement.node_id.to_string())
         }
     }
 
-    fn unknown(node_id: &PublicKey) -> Self {
+    pub(crate) fn unknown(node_id: String) -> Self {
         Self {
-            node_id: node_id.to_string(),
+            node_id,
             name: None,
             blob_count: None,
             timestamp_secs: None,

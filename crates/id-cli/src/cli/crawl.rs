@@ -16,6 +16,9 @@ pub(crate) struct CrawlArgs {
     pub(crate) depth: i32,
 
     /// Stop when this many peers are known
+    ///
+    /// In a private network or with --depth 0, `peers` raises the default to fit the table of this
+    /// machine's node.
     #[arg(long, value_name = "N", default_value = "1000")]
     pub(crate) max_peers: NonZeroUsize,
 

@@ -77,6 +77,8 @@ pub(crate) struct PeersArgs {
     pub(crate) min_peers: usize,
 
     /// Exit with 3 unless all of these peers are up
+    ///
+    /// With the table and no --depth, the node's own view decides, and no peer is dialled.
     #[arg(long, value_name = "NAME|ID,…", value_delimiter = ',')]
     pub(crate) expect: Vec<String>,
 
@@ -128,7 +130,8 @@ pub(crate) struct PeersArgs {
     /// With --json: test which address leads to each peer itself, for `direct_ip`
     ///
     /// Without it, `direct_ip` is only set for peers that were reached on the local network.
-    /// Reach a peer that has none, as behind NAT, with `id-cli forward`.
+    /// A peer's firewall must admit UDP to its node's port. Reach a peer behind NAT with
+    /// `id-cli forward`.
     #[arg(long, hide_short_help = true)]
     pub(crate) probe: bool,
 
@@ -167,7 +170,32 @@ impl PeersArgs {
     /// Returns whether the output is the table for people, and no option calls for a crawl.
     pub(crate) fn is_plain_table(&self) -> bool {
         let is_table = self.format == Format::Table && !self.json;
-        is_table && self.given.0.is_empty() && self.crawl.bootstrap.is_empty()
+        // Limits only bound the query by which `--expect` gets the node's own states.
+        let is_for_expect = |it: &&str| {
+            !self.expect.is_empty() && matches!(*it, "expect" | "timeout" | "max_peers")
+        };
+        is_table && self.given.0.iter().all(is_for_expect) && self.crawl.bootstrap.is_empty()
+    }
+
+    /// Returns whether `--max-peers` is given.
+    pub(crate) fn limits_peers(&self) -> bool {
+        self.given.0.contains(&"max_peers")
+    }
+
+    /// Returns an option that makes the command dial nodes other than the start node.
+    pub(crate) fn dialling_option(&self) -> Option<&'static str> {
+        let is_outcome = |it: &Only| matches!(it, Only::Answered | Only::Failed);
+        let options = [
+            ("--depth", self.given.0.contains(&"depth") && self.crawl.depth != 0),
+            ("--gossip", self.gossip),
+            ("--check", self.check),
+            ("--probe", self.probe),
+            ("--resume", self.resume.is_some()),
+            ("--discover", self.discover || self.discover_to.is_some()),
+            ("--concurrency", self.crawl.concurrency.is_some()),
+            ("--status answered or failed", self.status.iter().any(is_outcome)),
+        ];
+        options.into_iter().find(|(_, is_given)| *is_given).map(|(option, _)| option)
     }
 
     /// Returns whether an option has no effect unless nodes are queried.
@@ -219,6 +247,8 @@ mod tests {
     #[test]
     fn other_formats_and_crawl_options_still_crawl() {
         assert!(["", "--format table", "--tag role=db"].into_iter().all(is_plain_table));
+        assert!(["--expect a", "--expect a --timeout 2"].into_iter().all(is_plain_table));
+        assert!(!["--expect a --depth 1", "--expect a --json"].into_iter().any(is_plain_table));
         for line in
             ["--json", "--format tsv", "--depth 1", "--timeout 30", "--status failed", "--check"]
         {

@@ -8,6 +8,7 @@ mod handover;
 mod probe;
 mod resume;
 mod rpc;
+mod shown;
 mod verdict;
 
 use std::{io::stdout, num::NonZeroUsize, time::SystemTime};
@@ -32,22 +33,29 @@ use crate::{
     output::{Detail, Format, Printer, TOOL},
     progress::Progress,
     relays::Relays,
-    settings::PeersSettings,
+    settings::{PeersSettings, shown_node},
     source::{Source, Wanted},
     stderr, wrap,
 };
 use id_render::{Document, Extras, Header};
 
-/// Maximum number of peers in the plain table.
+/// Maximum number of peers in the plain table, and in the table of a node.
 const MAX_LISTED: NonZeroUsize = NonZeroUsize::new(MAX_KNOWN).expect("not zero");
 
 pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
+    if args.node.is_none()
+        && args.crawl.bootstrap.is_empty()
+        && let Some(node) = shown_node(&args.network, &ctx.local())?
+    {
+        return shown::run(&args, &node, ctx).await;
+    }
     let mut settings = resolve(&args, &ctx.local(), ctx)?;
-    if settings.progress.prints_notes() {
+    if settings.output.progress.prints_notes() {
         fallback(&settings).iter().for_each(|text| stderr::note(text));
     }
     let mut interrupt = ctx.interrupts.listen()?;
-    let mut wait = TableWait::new(settings.limits.timeout, settings.progress.prints_notes());
+    let mut wait =
+        TableWait::new(settings.limits.timeout, settings.output.progress.shows_progress());
     let (mut outcome, printer) = loop {
         match attempt(&settings, ctx, &mut interrupt, &mut wait).await? {
             Some(result) => break result,
@@ -59,7 +67,7 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     }
     // From here on, Ctrl-C exits at once.
     drop(interrupt);
-    let dir = settings.local_dir.as_deref().filter(|_| settings.format == Format::Table);
+    let dir = settings.local_dir.as_deref().filter(|_| settings.output.format == Format::Table);
     let roster = dir.and_then(|dir| id_node::data_dir::roster(dir, unix_now()));
     if let Some(roster) = roster.filter(|it| it.topic() == settings.network.topic()) {
         outcome
@@ -69,7 +77,9 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     printer.finish(&outcome.document, &outcome.extras)?;
     warn_of_incomplete_tags(&outcome);
     ctx.learn(&settings.network, &outcome.document);
-    Ok(verdict::report_outcome(&outcome, &settings))
+    let exit = verdict::report_outcome(&outcome, &settings.output);
+    verdict::reach_advice(&outcome, &settings).iter().for_each(|advice| stderr::hint(advice));
+    Ok(exit)
 }
 
 /// Resolves the arguments, with the current secret of this machine's node.
@@ -85,10 +95,20 @@ fn resolve(args: &PeersArgs, local: &LocalNode, ctx: &CommandContext) -> Result<
     // For the plain table, query only the start node, which already knows which peers are up.
     // Dialling them would only add a wait for peers behind firewalls.
     if args.is_plain_table() && !ctx.is_verbose && matches!(settings.source, Source::Rpc(_)) {
-        (settings.limits.max_depth, settings.limits.max_peers) = (Depth::Hops(0), MAX_LISTED);
-        if settings.is_local {
-            (settings.relay, settings.trusts_seed) = (Relays::NONE, true);
+        settings.limits.max_depth = Depth::Hops(0);
+        if !args.limits_peers() {
+            settings.limits.max_peers = MAX_LISTED;
         }
+        settings.trusts_seed = settings.is_local;
+    }
+    // Relays are of no use for a query of this machine's node alone.
+    let is_only_node = matches!(&settings.source, Source::Rpc(seeds) if seeds.len() == 1);
+    if settings.is_local
+        && is_only_node
+        && settings.limits.max_depth == Depth::Hops(0)
+        && !settings.probe
+    {
+        settings.relay = Relays::NONE;
     }
     Ok(settings)
 }
@@ -131,9 +151,15 @@ async fn attempt(
     let resumed = resumed(settings, &header)?;
     let detail = if ctx.is_verbose { Detail::All } else { Detail::Usual };
     let mut search = Search {
-        printer: Printer::start(stdout(), settings.format, settings.only.clone(), detail, &header)?
-            .with_max_width(wrap::stdout_width()),
-        progress: Progress::start(settings.progress),
+        printer: Printer::start(
+            stdout(),
+            settings.output.format,
+            settings.output.only.clone(),
+            detail,
+            &header,
+        )?
+        .with_max_width(wrap::stdout_width()),
+        progress: Progress::start(settings.output.progress),
         started: wait.started,
         endpoint,
         client,
@@ -146,7 +172,7 @@ async fn attempt(
         Source::Gossip(bootstrap) => search.listen(header, bootstrap).await?,
     };
     let is_repeatable = first.is_some()
-        && settings.format != Format::Jsonl
+        && settings.output.format != Format::Jsonl
         && settings.resume.is_none()
         && outcome.stopped_by != Some(StopReason::Interrupted);
     let repeats = is_repeatable && wait.retries(&outcome.verdict, secret).await;
@@ -186,7 +212,7 @@ fn resumed(settings: &PeersSettings, header: &Header) -> Result<Option<(Journal,
         network_tag: settings.network.tag(),
     };
     let (journal, past) = Journal::open(path, header, &frame, SystemTime::now())?;
-    if settings.progress.prints_notes() && past.n_answers() > 0 {
+    if settings.output.progress.shows_progress() && past.n_answers() > 0 {
         stderr::note(&format!(
             "resuming with {} responses from {}",
             past.n_answers(),

@@ -19,6 +19,7 @@ use id_client::id_proto::{
 use id_node::{
     data_dir::read_key,
     services::{self, Stream},
+    shown::Services,
 };
 use id_render::{GonePeer, sanitize};
 use tokio::time::timeout;
@@ -32,8 +33,13 @@ use crate::{
     local_node::LocalNode,
     output::{self, services::Item},
     relays::Relays,
+    shown::ShownNode,
     stderr,
 };
+
+/// Timeout of a listing over HTTP. Origin: a node that has just started searches for up to 30 s,
+/// and then waits for up to 15 s for the hosts of services.
+const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(command: ServiceCommand, is_verbose: bool) -> Result<Exit> {
     let ctx = CommandContext::once(is_verbose);
@@ -54,8 +60,15 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
     ctx.find_local(local.data_dir.as_deref())?;
     match command {
         ServiceCommand::Services { service, json, local } => {
-            let call = Call::start(ctx, &local, "services", Request::List).await?;
-            let exit = list(call, service, json).await?;
+            // Without HTTP, the request fails with advice about keys.
+            let shown = ShownNode::of(&ctx.local()).ok().flatten().filter(|_| local.key.is_none());
+            let listing = match shown {
+                Some(node) => node.services(LIST_TIMEOUT).await?,
+                None => {
+                    Call::start(ctx, &local, "services", Request::List).await?.listing().await?
+                }
+            };
+            let exit = list(listing, service, json)?;
             // Warn about hubs only after a successful listing. An incomplete list has its own
             // message, and an isolated node cannot reach a hub anyway.
             if matches!(exit, Exit::Ok)
@@ -104,25 +117,16 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
     }
 }
 
-async fn list(mut call: Call, only: Option<ServiceName>, is_json: bool) -> Result<Exit> {
-    let mut instances = Vec::new();
-    let last = loop {
-        let listed: Listed = call.read().await?;
-        let reason = listed.reason().map(str::to_owned);
-        match listed.into() {
-            Response::Instance(it) => instances.push((it, reason)),
-            Response::Refused(refusal) => return Err(call.refused(refusal).into()),
-            last => break last,
-        }
-    };
+fn list(listing: Services, only: Option<ServiceName>, is_json: bool) -> Result<Exit> {
+    let Services { mut instances, doubt } = listing;
     instances.retain(|(it, _)| only.as_ref().is_none_or(|name| *name == it.offer.name));
     instances.sort_by_cached_key(|(it, _)| (it.offer.name.clone(), it.member.clone(), it.node));
     let render = if is_json { output::services::json } else { output::services::table };
     stdout().write_all(render(&instances).as_bytes())?;
     let is_not_up = |(it, _): &Item| it.offer.health != Health::Up;
-    let unmet = match only {
-        _ if last != Response::Done => format!("{}; the list is incomplete", call.unexpected(last)),
-        Some(name) if instances.iter().all(is_not_up) => {
+    let unmet = match (doubt, only) {
+        (Some(doubt), _) => format!("{}; the list is incomplete", sanitize::text(&doubt)),
+        (_, Some(name)) if instances.iter().all(is_not_up) => {
             format!("no instance of {name} is up")
         }
         _ => {
@@ -187,6 +191,26 @@ impl Call {
                 .with_hint("it must be in a private network, and run this release")
         })?;
         Ok(Self { stream, subject: subject.to_owned(), key: key.public(), node: id })
+    }
+
+    /// Reads the response to [`Request::List`].
+    async fn listing(&mut self) -> Result<Services> {
+        let mut instances = Vec::new();
+        loop {
+            let listed: Listed = self.read().await?;
+            let reason = listed.reason().map(str::to_owned);
+            match listed.into() {
+                Response::Instance(it) => instances.push((it, reason)),
+                Response::Refused(refusal) => return Err(self.refused(refusal).into()),
+                Response::Done => return Ok(Services { instances, doubt: None }),
+                other => {
+                    return Ok(Services {
+                        instances,
+                        doubt: Some(self.unexpected(other).to_string()),
+                    });
+                }
+            }
+        }
     }
 
     async fn next(&mut self) -> Result<Response> {

@@ -3,12 +3,14 @@
 use std::{
     collections::BTreeMap,
     io::{IsTerminal, stdout},
-    time::SystemTime,
+    time::{Instant, SystemTime},
 };
 
 use anyhow::Result;
 use futures::StreamExt;
 use id_client::{AskError, Client, iroh::EndpointAddr};
+use id_node::system_service::ROOT;
+use id_render::model::NetworkInfo;
 
 use crate::{
     cli::StatusArgs,
@@ -19,7 +21,7 @@ use crate::{
         fit,
         status::{Answers, StatusDocument},
     },
-    settings::AskSettings,
+    settings::{AskSettings, shown_node},
     stderr,
 };
 
@@ -29,6 +31,18 @@ const MAX_NAMED: usize = 1000;
 
 pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> {
     let local = ctx.local();
+    if args.node.is_none()
+        && let Some(node) = shown_node(&args.network, &local)?
+    {
+        let started = Instant::now();
+        let status = node.status(args.timeout).await?;
+        let network =
+            NetworkInfo { topic: node.topic, tag: status.network_tag.clone(), private: true };
+        let document = StatusDocument::shown(node.id, status, started.elapsed(), SystemTime::now());
+        let more = format!("as {ROOT}, -v adds discovery channels, introducers and counters");
+        print(&document.with_page(Some(node.http)), &network, (args.json, ctx.is_verbose), &more)?;
+        return Ok(Exit::Ok);
+    }
     let settings = AskSettings::of_status(&args, &local)?;
     // A node reports its paths only to a caller with a key from its data directory.
     let owners_key = || local.operator_key().ok()?.filter(|_| args.node.is_none());
@@ -42,22 +56,8 @@ pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> 
     let local = Some(local).filter(|it| it.addr().is_some_and(|addr| addr.id == answers.node_id));
     let document = StatusDocument::new(&answers, SystemTime::now());
     let document = document.with_page(local.and_then(|it| it.http()));
-    match args.json {
-        true => document.render_json(&mut stdout().lock())?,
-        false if ctx.is_verbose => {
-            let mut text = Vec::new();
-            document.render_all(&settings.network, &mut text)?;
-            fit::print(&text, fit::value_column)?;
-        }
-        // If stdout is not a terminal, print all fields, for scripts.
-        false if !stdout().is_terminal() => document.render_text(&mut stdout().lock())?,
-        false => {
-            let mut text = Vec::new();
-            document.render_summary(&settings.network, &mut text)?;
-            fit::print(&text, fit::value_column)?;
-            stderr::note("-v adds discovery channels, introducers and counters");
-        }
-    }
+    let more = "-v adds discovery channels, introducers and counters";
+    print(&document, &(&settings.network).into(), (args.json, ctx.is_verbose), more)?;
     if let Err(error) = &answers.status {
         stderr::warning(&format!("the node didn't report its status: {error}"));
         hint(error.kind.as_str()).into_iter().for_each(stderr::hint);
@@ -67,6 +67,31 @@ pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> 
         hint(error.kind.as_str()).into_iter().for_each(stderr::hint);
     }
     Ok(Exit::Ok)
+}
+
+/// Prints the document. After a summary, `more` says how to see the rest.
+fn print(
+    document: &StatusDocument,
+    network: &NetworkInfo,
+    (is_json, is_verbose): (bool, bool),
+    more: &str,
+) -> Result<()> {
+    let mut text = Vec::new();
+    match is_json {
+        true => document.render_json(&mut stdout().lock())?,
+        false if is_verbose => {
+            document.render_all(network, &mut text)?;
+            fit::print(&text, fit::value_column)?;
+        }
+        // If stdout is not a terminal, print all fields, for scripts.
+        false if !stdout().is_terminal() => document.render_text(&mut stdout().lock())?,
+        false => {
+            document.render_summary(network, &mut text)?;
+            fit::print(&text, fit::value_column)?;
+            stderr::note(more);
+        }
+    }
+    Ok(())
 }
 
 /// Queries a node. Only `whoami` must succeed, since non-members are refused the rest.

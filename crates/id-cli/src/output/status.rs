@@ -4,21 +4,19 @@ use std::{
     collections::BTreeMap,
     io::{self, Write},
     net::SocketAddr,
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use id_client::{
-    AskError, Route, Whoami,
-    id_proto::{
-        IntroducersReport, Network, SignedAnnouncement, StatusReport, iroh_base::PublicKey,
-    },
+    AskError, PathKind, Route, Whoami,
+    id_proto::{IntroducersReport, SignedAnnouncement, StatusReport, iroh_base::PublicKey},
 };
 use serde::Serialize;
 
-use id_node::{Standing, settings::named_like_settings};
+use id_node::{Standing, settings::named_like_settings, shown};
 use id_render::{
     Tool, json,
-    model::{FORMAT_VERSION, addr_text, generated_at, thousandths},
+    model::{FORMAT_VERSION, NetworkInfo, addr_text, generated_at, thousandths},
     sanitize, text,
 };
 
@@ -84,7 +82,10 @@ struct Status {
     /// The number of peers in the table, excluding the node itself.
     table_size: u64,
     isolated: bool,
-    neighbours: Vec<String>,
+    /// `None` if this user may not know them.
+    neighbours: Option<Vec<String>>,
+    #[serde(skip)]
+    n_neighbours: usize,
     /// The introducers of those peers; `None` if not reported.
     introducers: Option<Introducers>,
     /// The latest status of each discovery channel.
@@ -125,6 +126,61 @@ impl StatusDocument {
         }
     }
 
+    /// Returns the document for what the node's HTTP server has shown, in a response that took `rtt`.
+    pub(crate) fn shown(
+        node_id: PublicKey,
+        shown: shown::Status,
+        rtt: Duration,
+        now: SystemTime,
+    ) -> Self {
+        let status = Status {
+            standing: shown.standing(),
+            uptime_secs: shown.uptime_secs,
+            table_size: shown.table_size,
+            isolated: shown.isolated,
+            neighbours: None,
+            n_neighbours: shown.n_neighbours,
+            introducers: None,
+            channels: BTreeMap::new(),
+            counters: shown.counters.into_iter().collect(),
+        };
+        let shown::Status {
+            name,
+            agent,
+            network_tag,
+            features,
+            blob_count,
+            timestamp_secs,
+            addrs,
+            tags,
+            ..
+        } = shown;
+        Self {
+            format_version: FORMAT_VERSION,
+            generated_at: generated_at(now),
+            tool: TOOL,
+            node_id: node_id.to_string(),
+            path: PathKind::Direct.as_str(),
+            rtt_ms: thousandths(rtt.as_secs_f64() * 1e3),
+            protocol_versions: shown.protocol_versions,
+            about: Some(About {
+                name,
+                agent,
+                network_tag,
+                features,
+                blob_count,
+                timestamp_secs,
+                addrs,
+                tags,
+            }),
+            status: Some(status),
+            error: None,
+            error_message: None,
+            names: BTreeMap::new(),
+            http: None,
+        }
+    }
+
     /// Adds the address of the node's page to the text.
     pub(crate) fn with_page(self, http: Option<SocketAddr>) -> Self {
         Self { http, ..self }
@@ -139,7 +195,11 @@ impl StatusDocument {
     }
 
     /// Writes identity, network, peer counts and problems in a few lines.
-    pub(crate) fn render_summary(&self, network: &Network, out: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn render_summary(
+        &self,
+        network: &NetworkInfo,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
         let (Some(about), Some(status)) = (&self.about, &self.status) else {
             return self.render_text(out);
         };
@@ -159,7 +219,7 @@ impl StatusDocument {
     }
 
     /// Like [`Self::render_text`], but adds names to the network and the neighbours.
-    pub(crate) fn render_all(&self, network: &Network, out: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn render_all(&self, network: &NetworkInfo, out: &mut impl Write) -> io::Result<()> {
         let mut lines = self.lines();
         for (key, value) in &mut lines {
             match (*key, &self.about, &self.status) {
@@ -228,10 +288,10 @@ impl About {
 
 impl About {
     /// Describes the network by topic, privacy and `tag`, which tells two secrets apart.
-    fn network(&self, network: &Network, tag: &str) -> String {
-        let kind = if network.is_private() { "private" } else { "public" };
-        match network.tag().to_string() == self.network_tag {
-            true => format!("{}, {kind}, {tag}", network.topic()),
+    fn network(&self, network: &NetworkInfo, tag: &str) -> String {
+        let kind = if network.private { "private" } else { "public" };
+        match network.tag == self.network_tag {
+            true => format!("{}, {kind}, {tag}", network.topic),
             false => format!("another one, {tag}"),
         }
     }
@@ -262,7 +322,8 @@ impl Status {
             uptime_secs: report.uptime_secs,
             table_size: report.table_size,
             isolated: report.isolated,
-            neighbours: report.neighbours.iter().map(PublicKey::to_string).collect(),
+            neighbours: Some(report.neighbours.iter().map(PublicKey::to_string).collect()),
+            n_neighbours: report.neighbours.len(),
             introducers: introducers.map(Introducers::new),
             channels: channels.into_iter().collect(),
             counters: report.counters.iter().cloned().collect(),
@@ -273,7 +334,7 @@ impl Status {
     /// others.
     fn reach(&self) -> String {
         let n_up = 1 + self.counters.get("reachable").map_or(self.table_size, |n| *n);
-        let n_neighbours = self.neighbours.len();
+        let n_neighbours = self.n_neighbours;
         let gone = match self.counters.get("gone") {
             None | Some(0) => String::new(),
             Some(n) => format!(", {n} gone"),
@@ -283,7 +344,8 @@ impl Status {
     }
 
     fn named_neighbours(&self, names: &BTreeMap<String, String>) -> String {
-        let named = self.neighbours.iter().map(|id| match names.get(id) {
+        let Some(ids) = &self.neighbours else { return self.n_neighbours.to_string() };
+        let named = ids.iter().map(|id| match names.get(id) {
             Some(name) => format!("{name} ({})", text::short_id(id)),
             None => text::short_id(id).to_owned(),
         });
@@ -302,7 +364,7 @@ impl Status {
 
     /// Returns the problems that need the operator's attention.
     fn problems(&self) -> Vec<(&'static str, String)> {
-        let isolated = match self.neighbours.len() {
+        let isolated = match self.n_neighbours {
             0 => "it has no neighbour: run `id-cli doctor`".to_owned(),
             n => format!("it hears none of its {n} neighbours: run `id-cli doctor`"),
         };
@@ -331,12 +393,11 @@ impl Status {
     }
 
     fn lines(&self) -> Vec<(&'static str, String)> {
-        let neighbours = self.neighbours.iter().map(|id| text::short_id(id).to_owned());
         let isolated = if self.isolated { "; isolated" } else { "" };
         let mut lines = vec![
             ("uptime", text::short_duration(self.uptime_secs)),
             ("peers", format!("{}{isolated}", self.table_size)),
-            ("neighbours", listed(&neighbours.collect::<Vec<_>>())),
+            ("neighbours", self.named_neighbours(&BTreeMap::new())),
         ];
         lines.extend(self.standing_line());
         lines.extend(
@@ -465,7 +526,9 @@ counter: believed 7
     #[test]
     fn verbose_text_adds_names() {
         let mut out = Vec::new();
-        document(Ok(report()), true).render_all(&Network::public(), &mut out).unwrap();
+        document(Ok(report()), true)
+            .render_all(&(&id_client::Network::public()).into(), &mut out)
+            .unwrap();
         let shown = String::from_utf8(out).unwrap();
         assert!(shown.contains("\nneighbours: elm (8139770ea8)\n"), "{shown}");
         assert!(shown.contains("\nnetwork: id-peer-discovery-v1, public, ea9de465"), "{shown}");
@@ -475,7 +538,9 @@ counter: believed 7
     fn summary_shows_counts_and_problems() {
         let summary = |report| {
             let mut out = Vec::new();
-            document(Ok(report), true).render_summary(&Network::public(), &mut out).unwrap();
+            document(Ok(report), true)
+                .render_summary(&(&id_client::Network::public()).into(), &mut out)
+                .unwrap();
             String::from_utf8(out).unwrap()
         };
         let well = StatusReport { counters: vec![("reachable".to_owned(), 2)], ..report() };

@@ -23,8 +23,10 @@ async fn joining_node_is_awaited_and_never_complete() {
     let early = nodes.id_cli(&["peers", "--json", "--timeout", "4"]);
     assert!(early.code == Some(4) && early.out.contains(r#""complete": false"#), "{}", early.err);
 
-    let mut command =
-        id_cli(nodes.home.path(), ["peers", "--no-relay", "--json", "--min-peers", "2"]);
+    let mut command = id_cli(
+        nodes.home.path(),
+        ["peers", "--no-relay", "--json", "--min-peers", "2", "--progress=plain"],
+    );
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut notes = BufReader::new(child.stderr.take().unwrap()).lines();
     assert!(notes.any(|line| line.unwrap().contains("waiting for it to find its peers")));

@@ -25,6 +25,7 @@ mod repl;
 mod resume;
 #[cfg(target_os = "linux")]
 mod roster;
+mod scripts;
 mod secret;
 mod support;
 mod watch;

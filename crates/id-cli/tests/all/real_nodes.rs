@@ -161,7 +161,7 @@ async fn check_detects_split() {
     assert_eq!(document["agreement"]["split"], false);
     assert_eq!(document["agreement"]["islands"], serde_json::json!([3]));
     assert_eq!(document.get("edges"), None);
-    let agreed = whole.id_cli(&["peers", "--check"]);
+    let agreed = whole.id_cli(&["peers", "--check", "--progress", "plain"]);
     assert_eq!(agreed.code, Some(0), "{}", agreed.err);
     assert!(agreed.err.contains("3 views: all know each other; 0 one-way"), "{}", agreed.err);
 

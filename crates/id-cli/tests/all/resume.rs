@@ -109,7 +109,7 @@ async fn resume_prints_all_formats_and_rejects_foreign_files() {
     let resume = ["peers", "--resume", file.to_str().unwrap(), "--format", "jsonl"];
     let first = nodes.id_cli(&resume);
     assert_eq!(first.code, Some(0), "{}", first.err);
-    let again = nodes.id_cli(&resume);
+    let again = nodes.id_cli(&[&resume[..], &["--progress", "plain"]].concat());
     assert!(again.err.starts_with("resuming with 3 responses from "), "{}", again.err);
     let n_peers = |out: &str| out.matches("\"type\":\"peer\"").count();
     assert_eq!((n_peers(&first.out), n_peers(&again.out)), (3, 3));

@@ -40,7 +40,7 @@ pub struct Responder {
     /// An observer serves no requests.
     pub(crate) role: Role,
     pub(crate) agent: String,
-    pub(crate) features: Vec<String>,
+    pub features: Vec<String>,
     pub clock: Clock,
     /// The whole table. A caller gets only the part that its secret permits.
     pub view: watch::Receiver<Arc<View>>,
@@ -207,7 +207,7 @@ impl Responder {
             ("under_removed_secrets", lagging.count() as u64),
             ("secrets_settled", (!whole.has_filling_topic()).into()),
             ("secret_removed", (!whole.accepts(tag)).into()),
-            ("gone", view.gone().len() as u64),
+            ("gone", view.n_gone() as u64),
             ("tags_missing", whole.n_missing_tags() as u64),
             ("suspicions", raised),
             ("refutations", refuted),

@@ -17,7 +17,7 @@ use axum::{
         HeaderValue, StatusCode,
         header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, RETRY_AFTER},
     },
-    response::{IntoResponse, Response},
+    response::{AppendHeaders, IntoResponse, Response},
 };
 use data_encoding::BASE64;
 use id_client::Graph;
@@ -103,6 +103,15 @@ pub(super) async fn respond(
     content_type: &'static str,
     render: impl FnOnce(&ServerState) -> Vec<u8> + Send + 'static,
 ) -> Response {
+    respond_with_headers(node, content_type, |node| (Vec::new(), render(node))).await
+}
+
+/// Like [`respond`], for a body with further headers.
+pub(super) async fn respond_with_headers(
+    node: &Arc<ServerState>,
+    content_type: &'static str,
+    render: impl FnOnce(&ServerState) -> (Vec<(&'static str, HeaderValue)>, Vec<u8>) + Send + 'static,
+) -> Response {
     let permit = timeout(PERMIT_TIMEOUT, node.documents.clone().acquire_owned()).await;
     let Ok(Ok(permit)) = permit else {
         let why = "too many concurrent requests: try again\n";
@@ -110,15 +119,15 @@ pub(super) async fn respond(
     };
     let node = node.clone();
     match spawn_blocking(move || render(&node)).await {
-        Ok(rendered) => {
+        Ok((headers, rendered)) => {
             let body = Body::new(PermitBody::new(rendered.into(), permit));
-            ([(CONTENT_TYPE, content_type)], body).into_response()
+            ([(CONTENT_TYPE, content_type)], AppendHeaders(headers), body).into_response()
         }
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }
 
-fn written(render: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Vec<u8> {
+pub(super) fn written(render: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Vec<u8> {
     let mut out = Vec::new();
     render(&mut out).expect("writing to a Vec cannot fail");
     out

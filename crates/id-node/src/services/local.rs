@@ -4,7 +4,6 @@ use std::{io, sync::Arc, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use id_proto::{
-    PeerState, SignedAnnouncement,
     iroh_base::{PublicKey, TransportAddr},
     services::{
         Offer, ServiceName,
@@ -15,15 +14,11 @@ use iroh::{
     endpoint::Connection,
     protocol::{AcceptError, ProtocolHandler},
 };
-use tokio::{
-    sync::Semaphore,
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 use tracing::info;
 
 use super::{
-    JOIN_POLL, Shared,
+    Shared,
     access::is_same,
     carrier::Carrier,
     dial::{self, Upstream},
@@ -32,15 +27,13 @@ use super::{
     lock,
     stream::{QuicStream, write_message},
 };
+use crate::shown::Services;
 
 /// Timeout for the handshake and for receiving the request. Origin: it equals the timeout of other
 /// requests.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of programs that have not sent their request yet. Origin: a guess.
 const MAX_PENDING: usize = 512;
-/// How long a listing waits for the missing hosts of services. Origin: `id-cli peers` waits as long
-/// by default, and a node usually gives up on a missing peer after 10 s.
-const LIST_WAIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(super) struct Handler {
@@ -153,7 +146,7 @@ impl Handler {
                 return self.connect(member, service).await.map(Some);
             }
             Request::Forward { listen, service, hosts } => {
-                self.await_table().await?;
+                self.shared.await_table().await?;
                 let target = Target { service: service.clone(), hosts: hosts.clone() };
                 forward::run(&self.shared, caller, (*listen, target), output).await?;
             }
@@ -165,49 +158,16 @@ impl Handler {
     }
 
     async fn list(&self, output: &mut Output<'_>) -> Result<()> {
-        // An incomplete list is still sent, and followed by the reason.
-        let _ = self.await_table().await;
-        let responder = self.shared.reader.responder();
-        let is_host = |it: &SignedAnnouncement| {
-            it.missing_tags().is_some() || !Offer::all(&it.tags()).is_empty()
-        };
-        responder.is_ready_within(LIST_WAIT, is_host).await;
-        let directory = self.shared.directory();
-        let instances = Vec::from_iter(directory.instances());
-        let doubt = responder.doubt_about(&directory.view, is_host);
-        let mut errors = self.shared.registry.borrow().errors();
-        for (instance, host) in instances {
-            let reason = match host {
-                _ if instance.node == self.shared.endpoint.id() => {
-                    errors.remove(&instance.offer.name)
-                }
-                PeerState::Left => Some("its host has left".to_owned()),
-                PeerState::Lost => Some("its host is lost".to_owned()),
-                PeerState::OutOfReach => Some("its host is out of reach".to_owned()),
-                _ => None,
-            };
+        self.shared.await_hosts().await;
+        let Services { instances, doubt } = self.shared.listing();
+        for (instance, reason) in instances {
             write_message(output, &Listed::from(instance).with_reason(reason)).await?;
         }
-        if let Some(standing) = doubt {
-            bail!("this machine's node is {standing}");
-        }
-        Ok(())
-    }
-
-    /// Waits while a node that has just started fetches its table. Fails if the node was revoked,
-    /// or its lease has expired.
-    async fn await_table(&self) -> Result<()> {
-        // This loop needs no timeout, because the node stops joining after a bounded search.
-        while self.shared.is_joining() {
-            sleep(JOIN_POLL).await;
-        }
-        let standing = self.shared.reader.responder().standing();
-        ensure!(!standing.state.is_out(), "this machine's node is {standing}");
-        Ok(())
+        doubt.map_or(Ok(()), |doubt| bail!(doubt))
     }
 
     async fn connect(&self, member: &str, service: &ServiceName) -> Result<Upstream> {
-        self.await_table().await?;
+        self.shared.await_table().await?;
         if matches!(self.shared.directory().member(member), Err(Refusal::UnknownMember)) {
             let claimants =
                 self.shared.directory().unlisted(|it| is_same(it.name.as_deref(), member));

@@ -1,15 +1,9 @@
 //! The metrics of services. Labels name only the services that this node's operator has declared.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use id_proto::services::{Health, ServiceName, wire::Refusal};
-use iroh_metrics::{Counter, EncodeLabelSet, Family, Gauge, MetricsGroup, Registry};
+use id_proto::services::{Health, wire::Refusal};
+use iroh_metrics::{Counter, EncodeLabelSet, Family, Gauge, MetricsGroup};
 
 use super::Shared;
 
@@ -69,7 +63,7 @@ labels! {
 /// The doc comments are the help texts.
 #[derive(Debug, Default, MetricsGroup)]
 #[metrics(name = "id_service")]
-struct ServiceMetrics {
+pub(super) struct ServiceMetrics {
     /// 1 for the health of each declared service, and 0 for the other states
     health: Family<ByState, Gauge>,
     /// Open connections to the backend
@@ -86,26 +80,8 @@ struct ServiceMetrics {
     window_bytes: Gauge,
 }
 
-/// A source of the metrics, which does not keep the services alive.
-#[derive(Debug)]
-pub(crate) struct Metrics(pub(super) Weak<Shared>);
-
-impl Metrics {
-    /// Adds the current values to `registry`.
-    pub(crate) fn register(&self, registry: &mut Registry) {
-        if let Some(shared) = self.0.upgrade() {
-            registry.register(Arc::new(ServiceMetrics::of(&shared)));
-        }
-    }
-
-    /// Returns each failing service of this node with the error of its last check.
-    pub(crate) fn errors(&self) -> BTreeMap<ServiceName, String> {
-        self.0.upgrade().map(|shared| shared.registry.borrow().errors()).unwrap_or_default()
-    }
-}
-
 impl ServiceMetrics {
-    fn of(shared: &Shared) -> Self {
+    pub(super) fn of(shared: &Shared) -> Self {
         let metrics = Self::default();
         for (name, health, counters) in shared.registry.borrow().states() {
             let n_open = shared.open.borrow().of(name);

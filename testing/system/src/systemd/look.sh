@@ -35,8 +35,10 @@ id-cli doctor --json > /stage/out/doctor
 grep -q '"step": *"rpc"' /stage/out/doctor && ! grep -q n0 /stage/out/doctor; is "doctor asks whom it asks" $?
 as_user() { setpriv --reuid 65534 --regid 65534 --clear-groups env HOME=/tmp "$@"; }
 as_user id-cli ping > /dev/null; is "other users reach it" $?
-as_user id-cli peers --timeout 5 > /stage/out/user 2>&1; [ $? = 2 ] && grep -q "another network" /stage/out/user
-is "and aren't taken to another network" $?
+as_user id-cli peers --json | grep -q '"topic": "office"'; is "and read its list" $?
+as_user id-cli status | grep -q '^name: before$'; is "and its status" $?
+as_user id-cli peers --depth 1 > /stage/out/user 2>&1; [ $? = 2 ] && grep -q "needs the secret" /stage/out/user
+is "but dial nobody" $?
 
 sed -i s/before/after/ /etc/id-node/id-node.toml
 systemctl reload id-node; is "it reloads" $?

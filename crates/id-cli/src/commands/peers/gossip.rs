@@ -158,10 +158,10 @@ impl Search<'_> {
 
     fn has_enough(&self, observer: &Observer) -> bool {
         let has_tags = |peer: &SignedAnnouncement| {
-            self.settings.only.tags.iter().all(|it| it.matches_all(|key| peer.tag(key)))
+            self.settings.output.only.tags.iter().all(|it| it.matches_all(|key| peer.tag(key)))
         };
         observer.entries().iter().filter(|it| has_tags(&it.announcement)).count()
-            >= self.settings.min_peers
+            >= self.settings.output.min_peers
     }
 
     /// Waits for the table to settle. Returns the reason if it stops early.

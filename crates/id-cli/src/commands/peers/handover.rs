@@ -48,7 +48,7 @@ pub(super) async fn perform(
         }
         Err(stop) => Err(about(copy(stop), &handover.whose, 0, found.len() as u64)),
     };
-    if settings.progress.prints_notes() && (ended.is_ok() || handed.handed > 0) {
+    if settings.output.progress.prints_notes() && (ended.is_ok() || handed.handed > 0) {
         stderr::note(&summary(&handed, &handover.whose));
     }
     let none = ended.is_err() && handed.handed == 0;

@@ -40,7 +40,7 @@ impl Search<'_> {
         if settings.is_local {
             policy = seeds.iter().take(1).fold(policy, AddressPolicy::open);
         }
-        let is_selected = |peer: &&Peer| settings.only.is_of(peer, extras);
+        let is_selected = |peer: &&Peer| settings.output.only.is_of(peer, extras);
         let peers: Vec<_> = document.peers.iter().filter(is_selected).collect();
         let probes = stream::iter(peers.iter().copied()).map(async |peer| {
             let id = peer.node_id.parse().ok()?;
@@ -107,7 +107,10 @@ fn warn<'a>(peers: impl Iterator<Item = &'a Peer>) {
     let n_more = names.split_off(names.len().min(MAX_NAMED)).len();
     let more = if n_more > 0 { format!(" and {n_more} more") } else { String::new() };
     stderr::warning(&format!("no address leads from this machine to {}{more}", names.join(", ")));
-    stderr::hint("behind NAT, reach a service with `id-cli forward PORT SERVICE`");
+    stderr::hint(
+        "if a firewall drops the test, fix the node's UDP port with --listen-port and open it, or use the \
+         untested `ip`; behind NAT, reach a service with `id-cli forward PORT SERVICE`",
+    );
 }
 
 #[cfg(test)]

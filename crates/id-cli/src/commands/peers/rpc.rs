@@ -1,6 +1,6 @@
 //! The breadth-first crawl over RPC.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::SystemTime};
+use std::{collections::BTreeMap, io, num::NonZeroUsize, sync::Arc, time::SystemTime};
 
 use anyhow::Result;
 use futures::future::OptionFuture;
@@ -14,7 +14,7 @@ use id_render::{Absence, Check, Document, Extras, Header};
 use tokio::time::timeout;
 
 use super::{
-    Outcome, Search,
+    MAX_LISTED, Outcome, Search,
     resume::{Journal, MAX_NAMED},
 };
 use crate::{context::CLOSE_TIMEOUT, output::Format};
@@ -40,7 +40,7 @@ impl Search<'_> {
             let local = local?;
             // Only the table shows the node's routes. The other formats describe the crawl's own
             // connections.
-            let routes = (settings.format == Format::Table).then(|| local.peer_routes(None));
+            let routes = (settings.output.format == Format::Table).then(|| local.peer_routes(None));
             let (paths, routes) = tokio::join!(local.peer_paths(), OptionFuture::from(routes));
             Some((paths.unwrap_or_default(), routes.and_then(Result::ok)))
         };
@@ -49,7 +49,7 @@ impl Search<'_> {
             () = self.interrupt.asked() => (Default::default(), true),
             known = prepared => (known.unwrap_or_default(), false),
         };
-        let (limits, waited) = (&settings.limits, started.elapsed());
+        let (limits, waited) = (&self.limits(first), started.elapsed());
         let endpoints = self.endpoints();
         let mut crawler = Crawler::in_turns(endpoints.clone())
             .seeds(seeds.iter().cloned())
@@ -111,6 +111,18 @@ impl Search<'_> {
         let found = self.settings.handover.as_ref().map(|_| announcements(report));
         let found = found.unwrap_or_default();
         Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
+    }
+
+    /// Returns the crawl's limits. The default limit on peers leaves room for the table of this
+    /// machine's node, and for as many that its peers may add.
+    fn limits(&self, first: Option<&StartNode>) -> Limits {
+        let limits = self.settings.limits.clone();
+        let n_own = first.filter(|_| self.settings.fits_own_table).map_or(0, StartNode::table_size);
+        let room =
+            NonZeroUsize::new(usize::try_from(n_own).unwrap_or(usize::MAX).saturating_mul(2));
+        let max_peers =
+            room.map_or(limits.max_peers, |it| it.min(MAX_LISTED).max(limits.max_peers));
+        Limits { max_peers, ..limits }
     }
 
     /// Runs the crawl until it ends or is interrupted.

@@ -13,7 +13,7 @@ use crate::{
     filter::PeerFilter,
     known::{is_called, namesake},
     output::{Format, short_duration, short_id},
-    settings::PeersSettings,
+    settings::{OutputSettings, PeersSettings},
     stderr,
 };
 use id_render::{
@@ -22,9 +22,9 @@ use id_render::{
 };
 
 /// Prints the summary, warnings and errors, and returns the exit code.
-pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exit {
+pub(super) fn report_outcome(outcome: &Outcome, settings: &OutputSettings) -> Exit {
     let document = &outcome.document;
-    if settings.format == Format::Table && settings.progress.prints_notes() {
+    if settings.format == Format::Table && settings.progress.shows_progress() {
         stderr::note(&counts(document, &outcome.extras, &settings.only));
         views(document).iter().for_each(|said| stderr::note(said));
     }
@@ -51,6 +51,11 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
         .chain(sole_source_warnings(document));
     let warnings =
         warnings.chain(omitted_edges_warning(document)).chain(namesakes(outcome, wanted));
+    let unchecked = wanted.expected.iter().filter(|name| may_be_left_out(name, outcome));
+    let unchecked =
+        unchecked.map(|name| format!("`{name}` is unchecked: it may be beyond --max-peers"));
+    let warnings =
+        warnings.chain(unchecked).chain(settings.only.mistake(document, &outcome.extras));
     warnings.for_each(|warning| stderr::warning(&warning));
     match exit {
         Exit::NoSource => report_no_source(outcome),
@@ -59,7 +64,6 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
         }
         _ => {}
     }
-    reach_advice(outcome, settings).iter().for_each(|advice| stderr::hint(advice));
     exit
 }
 
@@ -71,7 +75,7 @@ fn stopped_by(outcome: &Outcome) -> Option<StopReason> {
 
 /// Returns advice on finding peers beyond the local network, if peers may be missing because the
 /// search was limited to it.
-fn reach_advice(outcome: &Outcome, settings: &PeersSettings) -> Option<String> {
+pub(super) fn reach_advice(outcome: &Outcome, settings: &PeersSettings) -> Option<String> {
     let peers = &outcome.document.peers;
     if let Some(dir) = &settings.local_dir {
         let limit = LanOnly::of(&running(dir)?, &settings.network)?;
@@ -121,7 +125,8 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) ->
         false => format!("{known} {kind} known, {reachable} reachable"),
     };
     let too_few = (reachable < min_peers).then(|| format!("{found}, --min-peers {min_peers}"));
-    let missing = expected.iter().filter_map(|name| missing(name, outcome));
+    let expected = expected.iter().filter(|name| !may_be_left_out(name, outcome));
+    let missing = expected.filter_map(|name| missing(name, outcome));
     let disagreed = match &document.check {
         Check::Known(agreement) if agreement.split => Some(split(agreement)),
         Check::Unknown => Some("views can't be compared: too many peers or edges".to_owned()),
@@ -146,8 +151,19 @@ fn namesakes(outcome: &Outcome, wanted: Wanted<'_>) -> Vec<String> {
     up.filter_map(earlier).collect()
 }
 
+/// Returns whether an expected peer may be unknown only because the list ends at `--max-peers`.
+fn may_be_left_out(called: &str, Outcome { document, extras, stopped_by, .. }: &Outcome) -> bool {
+    let present = document.peers.iter().map(|peer| (&peer.node_id, &peer.name));
+    let gone = extras.absence.iter().flat_map(|it| &it.gone).map(|it| (&it.node_id, &it.name));
+    *stopped_by == Some(StopReason::MaxPeers)
+        && !present.chain(gone).any(|(id, name)| is_called(id, name.as_deref(), called))
+}
+
 /// Describes an expected peer that isn't up.
 fn missing(called: &str, Outcome { document, extras, .. }: &Outcome) -> Option<String> {
+    if called.is_empty() {
+        return Some("--expect names no peer".to_owned());
+    }
     let is_it = |name: &Option<String>, id: &str| is_called(id, name.as_deref(), called);
     let mut listed =
         document.peers.iter().filter(|peer| is_it(&peer.name, &peer.node_id)).peekable();

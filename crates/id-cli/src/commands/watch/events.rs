@@ -1,30 +1,18 @@
 //! Follows the `/events` of this machine's node, across its restarts.
 
-use std::{
-    future::{pending, poll_fn},
-    net::SocketAddr,
-    pin::Pin,
-    time::Duration,
-};
+use std::{future::pending, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use hyper::{
-    Request,
-    body::{Body, Bytes, Incoming},
-    client::conn::http1,
-};
-use hyper_util::rt::TokioIo;
 use id_render::sanitize;
 use serde_json::Value;
 use tokio::{
-    net::TcpStream,
     sync::mpsc,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 use tokio_util::task::AbortOnDropHandle;
 
 use super::catch_up::{Listing, Told};
-use crate::{exit::CliError, local_node::LocalNode};
+use crate::{exit::CliError, http::Response, local_node::LocalNode};
 
 /// Interval for reconnecting to a stopped node. Origin: the service restarts after two seconds.
 const RETRY_GAP: Duration = Duration::from_secs(1);
@@ -35,9 +23,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum event size. Origin: ten times the largest that a node writes.
 const MAX_LINE_LEN: usize = 64 * 1024;
-
-/// Maximum size of `/peers.json`. Origin: twice that of a full table.
-const MAX_LISTING_LEN: usize = 128 << 20;
 /// How often the listing is read after `missed`, while it lacks peers. Origin: with [`RETRY_GAP`],
 /// twice the time for which a starting node searches.
 const MAX_CATCH_UPS: u32 = 30;
@@ -125,7 +110,7 @@ impl Follower {
     /// Passes events on until the node closes the stream.
     async fn read(&mut self) -> Result<()> {
         let http = http_addr(&self.local.find_again()?)?;
-        let (mut body, _connection) = get(http, &format!("/events?after={}", self.last)).await?;
+        let mut body = get(http, &format!("/events?after={}", self.last)).await?;
         if self.told.is_none() {
             // A failure must not keep events from the handler, which still gets `missed`.
             self.told = listing(http).await.ok().map(|it| Told::of(&it));
@@ -133,7 +118,7 @@ impl Follower {
         let (mut rest, mut checked_at) = (Vec::new(), Instant::now());
         loop {
             let interval = if self.n_catch_ups > 0 { RETRY_GAP } else { CHECK_INTERVAL };
-            let Ok(piece) = timeout_at(checked_at + interval, next(&mut body)).await else {
+            let Ok(piece) = timeout_at(checked_at + interval, body.next()).await else {
                 self.check(http).await?;
                 checked_at = Instant::now();
                 continue;
@@ -185,37 +170,10 @@ impl Follower {
 }
 
 async fn listing(http: SocketAddr) -> Result<Listing> {
-    let ((mut body, _connection), mut json) = (get(http, "/peers.json").await?, Vec::new());
-    while let Some(piece) = timeout(TIMEOUT, next(&mut body)).await?? {
-        json.extend_from_slice(&piece);
-        ensure!(json.len() <= MAX_LISTING_LEN, "list of peers too long");
-    }
+    let json = get(http, "/peers.json").await?.document(TIMEOUT).await?;
     serde_json::from_slice(&json).context("invalid list of peers")
 }
 
-/// Returns the body of a successful response, and the task that its connection needs.
-async fn get(
-    http: SocketAddr,
-    path: &str,
-) -> Result<(Incoming, AbortOnDropHandle<hyper::Result<()>>)> {
-    let exchange = async {
-        let stream = TcpStream::connect(http).await?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let request = Request::get(path).header("host", http.to_string());
-        let response = sender.send_request(request.body(String::new())?).await?;
-        ensure!(response.status().is_success(), "HTTP status {}", response.status());
-        Ok((response.into_body(), connection))
-    };
-    timeout(TIMEOUT, exchange).await.ok().context("it does not respond")?
-}
-
-/// Returns the next piece of a body. Cancel safe.
-async fn next(body: &mut Incoming) -> Result<Option<Bytes>> {
-    while let Some(frame) = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await {
-        if let Ok(data) = frame?.into_data() {
-            return Ok(Some(data));
-        }
-    }
-    Ok(None)
+async fn get(http: SocketAddr, target: &str) -> Result<Response> {
+    crate::http::get(http, target, TIMEOUT).await?.successful()
 }

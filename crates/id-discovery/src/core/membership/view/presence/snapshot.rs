@@ -67,6 +67,12 @@ impl View {
         all
     }
 
+    /// Returns the number of gone peers.
+    #[doc(hidden)]
+    pub fn n_gone(&self) -> usize {
+        self.gone_unsorted().count()
+    }
+
     pub(crate) fn gone_unsorted(&self) -> impl Iterator<Item = &GonePeer> {
         self.knowledge.presence.gone.values().chain(self.knowledge.presence.out_of_reach.values())
     }

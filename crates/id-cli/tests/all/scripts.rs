@@ -1,0 +1,186 @@
+//! What a script or a monitoring agent gets from `peers`, also as a user without the secret.
+
+use std::fs;
+
+use id_node::{
+    AnnounceAddrs, NodeConfig,
+    data_dir::RuntimeFile,
+    http::{HostNames, HttpServer},
+};
+use id_proto::Network;
+use serde_json::{Value, json};
+use tokio::{net::TcpListener, time::timeout};
+
+use crate::{
+    nodes::{LIMIT, Nodes},
+    support::{self, Ended, id_cli},
+};
+
+fn office() -> Network {
+    Network::derive("office", "hunter2-hunter2").unwrap()
+}
+
+/// Starts three nodes with tags, and a fourth that has left.
+async fn fleet() -> Nodes {
+    let mut nodes = Nodes::start(4, &office()).await;
+    nodes.data_dir.save_network(&office()).unwrap();
+    nodes.nodes[1].set_tags("role=web".parse().unwrap()).await;
+    nodes.nodes[2].set_tags(format!("role=batch,long={}", "x".repeat(900)).parse().unwrap()).await;
+    nodes.nodes.pop().unwrap().shutdown().await;
+    let mut view = nodes.nodes[0].watch();
+    let settled = view.wait_for(|view| {
+        view.entries.len() == 2
+            && view.entries.iter().all(|it| it.announcement.tag("role").is_some())
+    });
+    timeout(LIMIT, settled).await.unwrap().unwrap();
+    nodes
+}
+
+async fn serve_http(nodes: &Nodes, index: usize) -> HttpServer {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    nodes.nodes[index].serve_http(listener, HostNames::default()).unwrap()
+}
+
+/// Runs `id-cli` as a user who sees only the first node's `node.json`, which names `http`.
+fn as_other_user(nodes: &Nodes, http: Option<&HttpServer>, args: &[&str]) -> Ended {
+    let home = tempfile::tempdir().unwrap();
+    let runtime = RuntimeFile::read(&nodes.home.path().join("share/id-node")).unwrap().unwrap();
+    let runtime = RuntimeFile { http: http.map(HttpServer::addr), ..runtime };
+    fs::write(home.path().join("node.json"), runtime.to_json()).unwrap();
+    let mut command = id_cli(home.path(), args);
+    command.env("ID_CLI_DATA_DIR", home.path());
+    support::run(command)
+}
+
+/// Removes what depends on the time or on the way to the node.
+fn lasting(mut document: Value) -> Value {
+    for (list, keys) in [
+        (
+            "peers",
+            &["age_secs", "answered_dial_age_secs", "timestamp_secs", "dialled", "path", "rtt_ms"]
+                [..],
+        ),
+        ("gone", &["gone_secs", "since"]),
+    ] {
+        for peer in document[list].as_array_mut().unwrap() {
+            keys.iter().for_each(|key| peer[key] = Value::Null);
+        }
+    }
+    let crawl =
+        ["source", "depth", "complete", "stopped_by"].map(|key| document["crawl"][key].take());
+    json!([crawl, document["network"], document["summary"], document["peers"], document["gone"]])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn user_without_the_secret_gets_the_owners_list() {
+    let nodes = fleet().await;
+    let http = serve_http(&nodes, 0).await;
+    let other = |args: &[&str]| as_other_user(&nodes, Some(&http), args);
+    let shown = other(&["peers", "--json", "--local"]);
+    assert_eq!((shown.code, &*shown.err), (Some(0), ""));
+    assert_eq!(lasting(shown.out.parse().unwrap()), lasting(nodes.json(&["--depth", "0"])));
+    for args in [
+        &["peers", "--tag", "role=web", "--format", "dot"][..],
+        &["peers", "--expect", "node 1,node 2"],
+        &["peers", "--expect", "node 3"],
+        &["peers", "--status", "left", "--format", "tsv"],
+        &["peers", "--min-peers", "4"],
+        &["peers", "--max-peers", "2", "--format", "tsv"],
+    ] {
+        let (shown, own) = (other(args), nodes.id_cli(&[args, &["--depth", "0"]].concat()));
+        let rows = |it: &Ended| (it.code, it.out.lines().count());
+        assert_eq!(rows(&shown), rows(&own), "{args:?}: {}{}", shown.out, shown.err);
+    }
+    let status: Value = other(&["status", "--json"]).out.parse().unwrap();
+    let seen = ["/about/name", "/status/table_size", "/status/neighbours", "/status/channels"];
+    assert_eq!(json!(seen.map(|it| status.pointer(it))), json!(["node 0", 2, null, {}]));
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn user_without_the_secret_cannot_dial_or_be_deceived() {
+    let nodes = fleet().await;
+    let (http, impostor) = (serve_http(&nodes, 0).await, serve_http(&nodes, 1).await);
+    let assert_refused = |ended: Ended, code, says: &str| {
+        assert_eq!((ended.code, &*ended.out), (Some(code), ""), "{}", ended.err);
+        assert!(ended.err.contains(says), "{}", ended.err);
+    };
+    for option in ["--depth=1", "--check", "--probe", "--gossip", "--status=failed"] {
+        let ended = as_other_user(&nodes, Some(&http), &["peers", "--json", option]);
+        assert_refused(ended, 2, "needs the secret of `office`");
+    }
+    for command in ["peers", "status"] {
+        assert_refused(as_other_user(&nodes, None, &[command]), 2, "serves no HTTP");
+        let ended = as_other_user(&nodes, Some(&impostor), &[command]);
+        assert_refused(ended, 5, "lacks the node's signature");
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn healthy_run_is_silent_unless_progress_is_requested() {
+    let nodes = fleet().await;
+    for args in [&["peers"][..], &["peers", "--json"], &["peers", "--expect", " node 1, node 2\r,"]]
+    {
+        let ended = nodes.id_cli(args);
+        assert_eq!((ended.code, &*ended.err), (Some(0), ""), "{args:?}");
+    }
+    assert!(nodes.id_cli(&["peers", "--progress", "plain"]).err.starts_with("3 up, 1 gone"));
+    assert_eq!(nodes.id_cli(&["peers", "--expect", ""]).code, Some(3));
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expect_dials_nobody_and_blames_no_peer_beyond_the_limit() {
+    let config =
+        || NodeConfig { announce_addrs: AnnounceAddrs::None, ..NodeConfig::new(Network::public()) };
+    let nodes = Nodes::start_as(4, config).await;
+    let all = "node 0,node 1,node 2,node 3";
+    let dialled = |args: &[&str]| {
+        let mut command =
+            id_cli(nodes.home.path(), [&["peers", "--no-relay", "--expect", all], args].concat());
+        command.env("RUST_LOG", "iroh::endpoint=debug");
+        let ended = support::run(command);
+        assert_eq!(ended.code, Some(0), "{}", ended.err);
+        nodes.nodes.iter().filter(|it| ended.err.contains(&it.id().fmt_short().to_string())).count()
+    };
+    assert_eq!([dialled(&[]), dialled(&["--timeout", "9"]), dialled(&["--depth", "1"])], [1, 1, 4]);
+    let limited = nodes.id_cli(&["peers", "--expect", all, "--max-peers", "2"]);
+    assert_eq!(limited.code, Some(4), "{}", limited.err);
+    assert!(
+        limited.err.contains("is unchecked") && !limited.err.contains("missing"),
+        "{}",
+        limited.err
+    );
+    assert_eq!(nodes.id_cli(&["peers", "--expect", "node 9"]).code, Some(3));
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn filter_that_lists_several_values_is_warned_of() {
+    let nodes = fleet().await;
+    let warns = |tags: &[&str]| {
+        let args = tags.iter().flat_map(|tag| ["--tag", tag]);
+        let ended = nodes.id_cli(&["peers"].into_iter().chain(args).collect::<Vec<_>>());
+        assert_eq!(ended.code, Some(0));
+        ended.err.contains("`role` has one value")
+    };
+    for tags in [&["role=web", "role=batch"][..], &["role=web,batch"], &["role=web|batch"]] {
+        assert!(warns(tags), "{tags:?}");
+    }
+    for tags in [&["role=web"][..], &["role=db"], &["role=web,gpu"], &["role!=web", "role=db"]] {
+        assert!(!warns(tags), "{tags:?}");
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gone_peer_has_its_address_and_state_in_documents() {
+    let nodes = fleet().await;
+    assert_eq!(nodes.json(&[])["gone"][0]["ip"], "127.0.0.1");
+    let graph = nodes.id_cli(&["peers", "--format", "graphml", "--status", "up,left"]).out;
+    for data in [r#""label">node 3<"#, r#""state">left<"#, r#""state">here<"#] {
+        assert!(graph.contains(data), "{graph}");
+    }
+    nodes.stop().await;
+}
