@@ -53,7 +53,7 @@ executed! {
     PROMETHEUS:      "guides/prometheus",           3;
     RELAYS:          "guides/relays",               6;
     REVOCATION:      "guides/revocation",           4;
-    SCRIPTS:         "guides/scripts",              6;
+    SCRIPTS:         "guides/scripts",              7;
     SERVICES:        "guides/services",             10;
     SETTINGS:        "guides/settings",             4;
     NO_ROSTER:       "guides/shared-secret",        6;

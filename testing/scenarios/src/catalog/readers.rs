@@ -6,6 +6,7 @@
 //! short. On the other side, no surface may be refused for long while its node has no fault.
 
 pub(super) mod absences;
+pub(super) mod snapshots;
 
 use std::{
     ops::Range,

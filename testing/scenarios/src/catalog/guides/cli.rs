@@ -13,7 +13,7 @@ pub(crate) fn peers(world: &mut World) -> Result<Finding> {
     let mut victim = cellar.invite(garage)?;
     attic.run("id-node config set tag.role=db")?;
     cellar.eventually(&list, &["attic", " up ", "role=db"])?;
-    let selected = cellar.eventually(&filter, &["1 up, selected from 3"])?;
+    let selected = cellar.at_terminal(&filter, "", &["1 up, selected from 3"])?;
     ensure!(selected.contains("attic") && !selected.contains("garage"), "{selected}");
     cellar.eventually(&crawl, &["garage", " up ", "direct"])?;
     cellar.eventually(&ping, &["answered in", "direct path"])?;
@@ -34,7 +34,7 @@ pub(crate) fn scripts(world: &mut World) -> Result<Finding> {
     world.move_home(7, Nat::Strict)?;
     let [cellar, others @ .., laptop] =
         machines(world, ["cellar", "db-1", "db-2", "db-3", "db-4", "db-5", "laptop"]);
-    let [five, live, failed, forgers, diff, resume] = manual::SCRIPTS.commands()?;
+    let [five, live, failed, forgers, sheet, diff, resume] = manual::SCRIPTS.commands()?;
     // Without a hub, the laptop is an example of a peer that cannot be dialled.
     let _founder = cellar.start_node("id-node init office --serve-relay=false")?;
     cellar.expect(&five, 3, &[])?;
@@ -45,6 +45,7 @@ pub(crate) fn scripts(world: &mut World) -> Result<Finding> {
     cellar.eventually(&five, &[])?;
     cellar.expect(&diff, 1, &["db-5"])?;
     cellar.run(&format!("{forgers} >forgers && ! grep . forgers"))?;
+    cellar.expect(&format!("{sheet} && cat machines.csv"), 0, &[r#""db-5","here","10."#])?;
     cellar.run(&resume)?;
     let n_peers = cellar.run("test -s crawl.jsonl && jq '.peers | length' all.json")?;
     ensure!(n_peers == "6", "the crawl lists {n_peers} peers");

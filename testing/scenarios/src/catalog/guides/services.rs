@@ -56,6 +56,10 @@ pub(crate) fn services(world: &mut World) -> Result<Finding> {
     client.stop(Signal::SIGTERM)?;
     laptop.run("mkdir -p run/id-node && touch id-node.toml")?;
     let client = laptop.start_node(service)?;
+    user.eventually(
+        "mount -n --bind ../laptop/run /run && id-cli services",
+        &["web", "cellar", "up"],
+    )?;
     user.run(&format!("{export} && {key}"))?;
     user.ensure_private(".id-key")?;
     laptop.write("id-node.toml", &format!("service-user = '{}'", user.refused_id(&list)?))?;

@@ -43,6 +43,8 @@ pub(crate) fn replay(world: &mut World) -> Result<Finding> {
 
 /// Runs `command` in `shell`, and returns its exit code and its output.
 fn execute(shell: &mut Program, command: &str) -> Result<(String, String)> {
+    // The page shows a terminal, on which `peers` also prints its counts.
+    let command = command.replace("id-cli peers", "id-cli peers --progress plain");
     let start = shell.said().len();
     let marker = format!("end-of-output-{start}");
     shell.write(&format!("{{ {command}\n}} </dev/null; echo \"{marker}: $?\""))?;

@@ -28,7 +28,7 @@ const MAX_UNAFFECTED_WAIT: Duration = Duration::from_secs(6);
 /// How long a whole list may take. Origin: the manual's 10 s, with the same allowance.
 const MAX_LIST_WAIT: Duration = Duration::from_secs(15);
 
-fn start_office(world: &mut World, n: usize, flags_of_last: &[&str]) -> Result<()> {
+pub(super) fn start_office(world: &mut World, n: usize, flags_of_last: &[&str]) -> Result<()> {
     world.start(OPERATOR, &[["init", "office"], HTTP].concat())?;
     for host in FAULTY_HOST..=n {
         let invitation = invitation(world, OPERATOR, &["--name", &format!("n{host:02}")])?;
@@ -43,7 +43,7 @@ fn start_office(world: &mut World, n: usize, flags_of_last: &[&str]) -> Result<(
     await_agreement(world, &world.running())
 }
 
-fn await_lost(world: &World, id: &str) -> Result<()> {
+pub(super) fn await_lost(world: &World, id: &str) -> Result<()> {
     until("the crash is reported", || {
         let gone = world.document(OPERATOR, &["peers", "--depth", "0"])?["gone"].clone();
         Ok(gone.as_array().is_some_and(|all| all.iter().any(|it| it["node_id"] == id)))
