@@ -31,6 +31,7 @@ use id_proto::{
 use iroh::{Endpoint, endpoint::WeakConnectionHandle};
 use n0_future::time::timeout;
 
+pub(crate) use self::head_start::with_brief_head_start;
 pub(crate) use self::lookup::{name_hubs, with_hubs};
 use self::{
     groups::{Groups, Lease},

@@ -14,7 +14,12 @@ use super::{
     Client, Session, failure, irpc_connection::IrpcConnection, response::ResponseReader,
     session::send_over, with_deadline,
 };
-use crate::{error::AskError, handshake::handshake, misdial};
+use crate::{
+    error::AskError,
+    handshake::handshake,
+    hubs::{dialable, with_brief_head_start},
+    misdial,
+};
 
 /// An established session, and the result of sending its first request.
 pub(super) struct Sent {
@@ -52,8 +57,27 @@ impl Client {
         peer: EndpointAddr,
         request: impl Fn(MembershipProof) -> RpcRequest,
     ) -> Result<Sent, AskError> {
-        let proof = self.network.prove(&self.endpoint.id(), &peer.id);
-        let (id, peer) = (peer.id, crate::hubs::dialable(&self.endpoint, peer));
+        let peer = dialable(&self.endpoint, peer);
+        self.send_at(peer, request).await
+    }
+
+    /// Like [`Self::dial_and_send`], for one of many dials. Those into the subnet of a hub try the
+    /// direct path first, because a handshake that also passes the hub costs twice as much.
+    pub(super) async fn dial_directly_and_send(
+        &self,
+        peer: EndpointAddr,
+        request: impl Fn(MembershipProof) -> RpcRequest,
+    ) -> Result<Sent, AskError> {
+        let peer = dialable(&self.endpoint, peer);
+        with_brief_head_start(&self.endpoint, peer, |peer| self.send_at(peer, &request)).await
+    }
+
+    async fn send_at(
+        &self,
+        peer: EndpointAddr,
+        request: impl Fn(MembershipProof) -> RpcRequest,
+    ) -> Result<Sent, AskError> {
+        let (id, proof) = (peer.id, self.network.prove(&self.endpoint.id(), &peer.id));
         let finish = |connecting: Connecting| {
             let request = request(proof);
             async move {

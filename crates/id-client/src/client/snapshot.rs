@@ -126,7 +126,7 @@ impl Client {
             RpcRequest::Snapshot(request)
         };
         let Some(session) = &wanted.session else {
-            return self.clone().dial_and_send(peer, request).await;
+            return self.dial_directly_and_send(peer, request).await;
         };
         let session = self.reconnect(&peer, Some(session)).await?;
         Ok(Sent { response: session.send_request(request(session.proof)).await, session })
