@@ -15,9 +15,9 @@ use id_client::{
 };
 
 use id_node::roster::Roster;
-use id_render::{Document, Peer, sanitize};
+use id_render::{Document, Peer, sanitize, text::short_id};
 
-use crate::{clock::unix_now, exit::CliError, output::short_id, stderr};
+use crate::{clock::unix_now, exit::CliError, stderr};
 
 /// The prefix of a node reference in the REPL.
 pub(crate) const MARK: char = '@';

@@ -10,12 +10,13 @@ use crate::source;
 type Layers = &'static [&'static [&'static str]];
 
 pub(super) const CLI: Layers = &[
-    &["clock", "doctor", "environment", "exit", "filter", "relays", "wrap"],
+    &["clock", "doctor", "environment", "exit", "filter", "http", "relays", "wrap"],
     &["changes", "interrupt", "local_node", "stderr"],
+    &["known", "shown"],
     &["context", "output", "progress", "source", "usage"],
-    &["cli", "known"],
+    &["cli"],
     &["settings"],
-    &["named", "transfer"],
+    &["resolve", "transfer"],
     &["commands"],
 ];
 /// `docs/internals/architecture.md` has the same table.
