@@ -7,6 +7,7 @@ mod dialled;
 mod former_secrets;
 mod names;
 mod real;
+mod retry_token;
 mod rotation;
 mod server;
 mod verdicts;
