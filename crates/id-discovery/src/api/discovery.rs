@@ -18,7 +18,6 @@ use super::{builder::Builder, find::find, invitation::Invitation, loss};
 use crate::{
     core::{
         AccessList, Peer, RegisterError, View,
-        membership::Event,
         overlay::Input,
         standing::{Standing, StandingState},
     },
@@ -465,7 +464,7 @@ impl Discovery {
     /// On return, peers that are no longer admitted are disconnected and removed from the table,
     /// bootstrap peers included. If cancelled, the change may or may not have been applied.
     pub async fn set_access(&self, list: AccessList) {
-        self.0.node().perform(Event::AccessChanged(list.into()).into()).await;
+        self.0.node().perform(Input::AccessChanged(list.into())).await;
     }
 
     /// Replaces the bootstrap peers, and starts joining through the new ones.

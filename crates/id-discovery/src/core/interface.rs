@@ -3,29 +3,58 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    sync::Arc,
     time::Duration,
 };
 
+use id_client::AddressPolicy;
 use id_proto::{
     IdRange, MembershipProof, NetworkTag, TagSet, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
 use super::{
-    PeerEvent,
+    AccessList, PeerEvent,
     failure_detector::FailureTimeout,
     keyring::Restrictions,
-    membership::{Effect, Event, Links, SyncEnd, TableStatus, TagRequest, TopicPlan},
+    membership::{
+        Entry, Links, OwnFacts, ProbeResult, RemovalReason, SyncEnd, TableStatus, TagRequest,
+        TopicPlan, Verdict,
+    },
     reconnect::Source,
     rotation::Follow,
     scale::MeshPolicy,
 };
 
-/// An input to the core; a superset of the public [`Event`].
+/// An input to the core.
 #[derive(Debug)]
 pub(crate) enum Input<'a> {
-    /// An event for the membership.
-    Event(Event<'a>),
+    /// A gossip message from a neighbour, which need not be its author.
+    Gossip { message: &'a [u8], from: PublicKey },
+    /// An entry of the response to an [`Output::SyncFrom`].
+    Told { item: &'a [u8], by: PublicKey },
+    /// A signed announcement that an operator imports.
+    Handed { signed: &'a [u8], by: PublicKey },
+    /// An [`Output::SyncFrom`] has ended.
+    Synced { peer: PublicKey, end: SyncEnd },
+    /// An [`Output::Probe`] has ended.
+    Probed { peer: PublicKey, answer: ProbeResult },
+    /// A gossip neighbour has connected.
+    NeighbourUp(PublicKey),
+    /// A gossip neighbour has disconnected.
+    NeighbourDown(PublicKey),
+    /// Incoming gossip messages were dropped.
+    Lagged,
+    /// This node's announced properties may have changed.
+    OwnChanged(OwnFacts),
+    /// The policy for dialling announced addresses has changed.
+    PolicyChanged(AddressPolicy),
+    /// The allow and deny lists have changed.
+    AccessChanged(Arc<AccessList>),
+    /// The next deadline has passed.
+    Tick,
+    /// The node is shutting down, and stops announcing itself.
+    Leaving,
     /// The counters of all neighbours in a topic, in response to [`Output::PollLinks`] with this
     /// time.
     Links(Duration, Links),
@@ -78,12 +107,6 @@ pub(crate) enum Input<'a> {
     LimitReached(PublicKey),
 }
 
-impl<'a> From<Event<'a>> for Input<'a> {
-    fn from(event: Event<'a>) -> Self {
-        Self::Event(event)
-    }
-}
-
 /// The priority of a HyParView neighbour request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Priority {
@@ -96,8 +119,22 @@ pub(crate) enum Priority {
 /// An action for the driver to perform.
 #[derive(Debug)]
 pub(crate) enum Output {
-    /// An effect of the membership, other than [`Effect::Join`] and [`Effect::Broadcast`].
-    Effect(Effect),
+    /// Dial the peer and request its announcement. Report by [`Input::Probed`] exactly once.
+    Probe(EndpointAddr),
+    /// Request the peer's table. Report each entry by [`Input::Told`], and the end by
+    /// [`Input::Synced`] exactly once.
+    SyncFrom(PublicKey),
+    /// The peer is alive, but outside the overlay. The core turns this into outputs for its topics,
+    /// so a driver never gets it.
+    Connect(PublicKey),
+    /// A peer was added or updated. Its addresses may be dialled.
+    Learned { entry: Arc<Entry>, is_new: bool },
+    /// A peer was removed from the table.
+    Forgotten { peer: PublicKey, reason: RemovalReason },
+    /// The result of an [`Input::Handed`].
+    Judged(Verdict),
+    /// Persist, before the next output, that sequence numbers up to this one may be in use.
+    ReserveSeq(u64),
     /// An action in one topic. It is ignored if the node has left that topic.
     In(NetworkTag, TopicOutput),
     /// Be in exactly these topics from now on, the one in use first.
@@ -143,14 +180,4 @@ pub(crate) enum TopicOutput {
     Prove(PublicKey, MembershipProof),
     /// Record that this peer has proved the topic's secret.
     Proven(PublicKey),
-}
-
-impl Output {
-    pub(crate) fn into_effect(self) -> Option<Effect> {
-        match self {
-            Self::Effect(effect) => Some(effect),
-            Self::In(_, TopicOutput::Broadcast(message)) => Some(Effect::Broadcast(message)),
-            _ => None,
-        }
-    }
 }

@@ -29,6 +29,7 @@
 //! - A *recall* is a broadcast that requests a new announcement from one peer.
 //! - A *surge* is a period in which so many peers join that announcements are sent in batches.
 
+mod adapter;
 mod announce;
 mod checkpoint;
 mod config;
@@ -39,6 +40,7 @@ mod liveness;
 mod neighbours;
 mod outbox;
 mod restart;
+mod statement;
 mod sync;
 mod table;
 mod tags;
@@ -59,9 +61,10 @@ use id_proto::{
 #[cfg(test)]
 pub(crate) use self::table::decode_cache;
 pub use self::{
+    adapter::{Effect, Event},
     announce::OwnFacts,
     config::MembershipConfig,
-    event::{Effect, Event, Moment, Now, RemovalReason, SyncEnd, Verdict},
+    event::{Moment, Now, RemovalReason, SyncEnd, Verdict},
     outbox::{News, Stats},
     table::{Entry, Share, refusals::Refusal},
     view::{Introducer, View, presence::stated},
@@ -102,7 +105,10 @@ use self::{
     view::{DialTimes, Knowledge, presence::Presence},
 };
 use crate::core::{
-    AccessList, failure_detector::FailureDetector, interface::Output, roster::ReservedNames,
+    AccessList,
+    failure_detector::FailureDetector,
+    interface::{Input, Output},
+    roster::ReservedNames,
 };
 
 /// The membership state machine of one node in one network.
@@ -159,6 +165,19 @@ impl Membership {
         seq_floor: u64,
         now: Now,
     ) -> (Self, Vec<Effect>) {
+        let mut membership = Self::start(key, config, facts, seq_floor, now);
+        let effects = membership.take_effects();
+        (membership, effects)
+    }
+
+    /// Like [`Self::new`], but leaves the first outputs for [`Self::take_outputs`].
+    pub(crate) fn start(
+        key: SecretKey,
+        config: MembershipConfig,
+        facts: OwnFacts,
+        seq_floor: u64,
+        now: Now,
+    ) -> Self {
         let (me, mut out) = (key.public(), Outbox::default());
         out.changed = true;
         let seed = blake3::derive_key("id 2026-12-26 verification sample", &key.to_bytes());
@@ -198,42 +217,42 @@ impl Membership {
             config,
         };
         membership.syncs.enter_topic(membership.tag());
-        let effects = membership.take_effects();
-        (membership, effects)
+        membership
     }
 
     /// Handles one event. The caller must perform the effects in order.
     pub fn handle(&mut self, event: Event<'_>, now: Now) -> Vec<Effect> {
-        self.handle_buffered(event, now);
+        self.take(event.into(), now);
         self.take_effects()
     }
 
-    /// Handles one event, and leaves its outputs for [`Self::take_outputs`].
-    pub(crate) fn handle_buffered(&mut self, event: Event<'_>, now: Now) {
-        self.take_in_topic(self.tag(), event, now);
+    /// Handles one input, and leaves its outputs for [`Self::take_outputs`].
+    pub(crate) fn take(&mut self, input: Input<'_>, now: Now) {
+        self.take_in_topic(self.tag(), input, now);
     }
 
-    /// Like [`Self::handle_buffered`], for an event in the topic or under the secret with this tag.
-    pub(crate) fn take_in_topic(&mut self, tag: NetworkTag, event: Event<'_>, now: Now) {
+    /// Like [`Self::take`], for an input in the topic or under the secret with this tag.
+    pub(crate) fn take_in_topic(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) {
         self.last_event = now.mono;
-        match event {
-            Event::Gossip { message, from } => self.on_gossip(tag, message, from, now),
-            Event::Told { item, by } => self.on_sync_entry(tag, item, by, now),
-            Event::Handed { signed, by } => self.on_import(tag, signed, by, now),
-            Event::Synced { peer, end } => self.on_synced(tag, peer, end, now),
-            Event::Probed { peer, answer } => self.on_probed(tag, peer, answer, now),
-            Event::NeighbourUp(peer) => self.on_neighbour_up(tag, peer, now),
-            Event::NeighbourDown(peer) => self.on_neighbour_down(tag, peer, now),
-            Event::Lagged => {
+        match input {
+            Input::Gossip { message, from } => self.on_gossip(tag, message, from, now),
+            Input::Told { item, by } => self.on_sync_entry(tag, item, by, now),
+            Input::Handed { signed, by } => self.on_import(tag, signed, by, now),
+            Input::Synced { peer, end } => self.on_synced(tag, peer, end, now),
+            Input::Probed { peer, answer } => self.on_probed(tag, peer, answer, now),
+            Input::NeighbourUp(peer) => self.on_neighbour_up(tag, peer, now),
+            Input::NeighbourDown(peer) => self.on_neighbour_down(tag, peer, now),
+            Input::Lagged => {
                 self.out.stats.lagged += 1;
                 self.syncs.want();
             }
-            Event::OwnChanged(facts) => self.announcer.set_facts(facts, now),
-            Event::PolicyChanged(policy) => self.on_policy_changed(policy),
-            Event::AccessChanged(access) => self.on_access_changed(access, now),
-            Event::ConfiguredChanged(peers) => self.on_configured_changed(peers),
-            Event::Tick => {}
-            Event::Leaving => self.announcer.leave(now, &mut self.out),
+            Input::OwnChanged(facts) => self.announcer.set_facts(facts, now),
+            Input::PolicyChanged(policy) => self.on_policy_changed(policy),
+            Input::AccessChanged(access) => self.on_access_changed(access, now),
+            Input::Configured(peers) => self.on_configured_changed(peers.into_keys().collect()),
+            Input::Tick => {}
+            Input::Leaving => self.announcer.leave(now, &mut self.out),
+            input => debug_assert!(false, "the overlay handles {input:?}"),
         }
         self.run_due(now);
     }
@@ -245,7 +264,7 @@ impl Membership {
     /// Takes the outputs, and returns those that have a public [`Effect`]. The others are
     /// discarded.
     fn take_effects(&mut self) -> Vec<Effect> {
-        self.take_outputs().into_iter().filter_map(Output::into_effect).collect()
+        self.take_outputs().into_iter().filter_map(Effect::of).collect()
     }
 
     /// Returns when [`Event::Tick`] is due, unless another event comes first.
@@ -302,7 +321,7 @@ impl Membership {
             self.syncs.start(self.topic_to_sync(&peer, now.mono), peer, &self.table, now.mono);
             self.detector.on_optional_dial(now.mono);
             self.out.stats.syncs += 1;
-            self.out.push(Effect::SyncFrom(peer));
+            self.out.push(Output::SyncFrom(peer));
         }
         self.audit(now);
         if now.mono >= self.detector.health().optional_dial_at() {
@@ -423,7 +442,7 @@ impl Membership {
         self.unreserved.remove(&peer);
         self.out.changed = true;
         self.out.stats.count_removal(why);
-        self.out.push(Effect::Forgotten { peer, reason: why.into() });
+        self.out.push(Output::Forgotten { peer, reason: why.into() });
         match why {
             Removal::Evicted | Removal::Denied => return,
             Removal::Left { seq } => self.tombstones.remember(&entry, seq.max(last_seq), why, now),

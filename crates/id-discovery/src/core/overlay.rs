@@ -42,7 +42,7 @@ use crate::core::{
     Bucket, Now, Rate, View,
     backoff::{self, Backoff, QUICK_ATTEMPTS},
     failure_detector::LinkCounters,
-    membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason},
+    membership::{DialReason, Membership, ProbeResult, RemovalReason},
     reconnect::{Candidates, Connectivity},
     rotation::{Follow, Switch},
     scale::MeshPolicy,
@@ -140,18 +140,13 @@ impl Core {
 
     /// Handles one input that concerns no particular topic. The caller must perform the outputs in
     /// order.
-    pub(crate) fn handle<'a>(&mut self, input: impl Into<Input<'a>>, now: Now) -> Vec<Output> {
+    pub(crate) fn handle(&mut self, input: Input<'_>, now: Now) -> Vec<Output> {
         self.handle_in(self.membership.tag(), input, now)
     }
 
     /// Like [`Self::handle`], for an input from the topic or under the secret with this tag.
-    pub(crate) fn handle_in<'a>(
-        &mut self,
-        tag: NetworkTag,
-        input: impl Into<Input<'a>>,
-        now: Now,
-    ) -> Vec<Output> {
-        let input = match input.into() {
+    pub(crate) fn handle_in(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) -> Vec<Output> {
+        let input = match input {
             Input::Links(at, links) => match self.membership.collect_links(tag, at, links) {
                 Some((at, links)) => Input::Links(at, links),
                 None => return Vec::new(),
@@ -169,9 +164,9 @@ impl Core {
         if !self.membership.is_leaving() {
             self.switch.poll(&mut self.membership, &mut self.rng, now);
         }
-        self.perform_effects(now.mono);
+        self.take_outputs(now.mono);
         self.run_due(now.mono);
-        self.perform_effects(now.mono);
+        self.take_outputs(now.mono);
         if self.polls.is_due(self.membership.poll_interval(), now.mono) {
             self.outputs.push(Output::PollLinks(now.mono));
         }
@@ -183,24 +178,31 @@ impl Core {
 
     fn on_input(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) {
         match input {
-            Input::Event(Event::Probed { peer, answer }) => self.on_probed(tag, peer, answer, now),
-            Input::Event(event @ Event::NeighbourDown(peer)) => {
+            Input::Gossip { .. }
+            | Input::Told { .. }
+            | Input::Handed { .. }
+            | Input::Lagged
+            | Input::OwnChanged(_)
+            | Input::PolicyChanged(_)
+            | Input::Tick
+            | Input::Leaving => self.membership.take_in_topic(tag, input, now),
+            Input::Probed { peer, answer } => self.on_probed(tag, peer, answer, now),
+            Input::NeighbourDown(peer) => {
                 self.search.on_neighbour_down(peer, now.mono);
-                self.membership.take_in_topic(tag, event, now);
+                self.membership.take_in_topic(tag, input, now);
             }
-            Input::Event(event @ Event::NeighbourUp(peer)) => {
+            Input::NeighbourUp(peer) => {
                 let is_new = self.membership.link_to(&peer).is_none();
-                self.on_link_or_sync(tag, event, now);
+                self.on_link_or_sync(tag, input, now);
                 if is_new {
                     self.switch.on_new_neighbour(peer, &mut self.membership);
                 }
             }
-            Input::Event(event @ Event::Synced { .. }) => self.on_link_or_sync(tag, event, now),
-            Input::Event(Event::AccessChanged(access)) => {
+            Input::Synced { .. } => self.on_link_or_sync(tag, input, now),
+            Input::AccessChanged(access) => {
                 self.switch.configure(access, &mut self.membership, now);
-                self.membership.handle_buffered(Event::Tick, now);
+                self.membership.take(Input::Tick, now);
             }
-            Input::Event(event) => self.membership.take_in_topic(tag, event, now),
             Input::Links(_, links) => self.on_links(&links, now),
             Input::Digest(peer, digest) => self.membership.on_digest(tag, peer, digest, now.mono),
             Input::LinkLost(peer) => self.membership.on_link_lost(tag, peer, now),
@@ -209,8 +211,7 @@ impl Core {
             Input::Gone { peer, source } => self.candidates.remove(&peer, source),
             Input::Configured(peers) => {
                 self.candidates.set_configured(&peers, now.mono);
-                let peers = peers.into_keys().collect();
-                self.membership.handle_buffered(Event::ConfiguredChanged(peers), now);
+                self.membership.take(Input::Configured(peers), now);
             }
             Input::Matching { by, ranges } => self.membership.on_matching(tag, by, &ranges),
             Input::Tags(tags) => self.membership.set_tags(tags, now),
@@ -218,7 +219,7 @@ impl Core {
             Input::TagRequestEnded(id, end) => self.membership.on_tag_request_ended(id, end, now),
             Input::Restrict(restrictions) => {
                 self.switch.restrict(*restrictions, &mut self.membership, now);
-                self.membership.handle_buffered(Event::Tick, now);
+                self.membership.take(Input::Tick, now);
             }
             Input::Follow(follow) => self.follow(&follow, now),
             Input::Proof(peer, proof) => self.switch.on_proof(peer, &proof, &mut self.membership),
@@ -244,8 +245,8 @@ impl Core {
         }
     }
 
-    fn on_link_or_sync(&mut self, tag: NetworkTag, event: Event<'_>, now: Now) {
-        self.membership.take_in_topic(tag, event, now);
+    fn on_link_or_sync(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) {
+        self.membership.take_in_topic(tag, input, now);
         self.send_digests(&[], now.mono);
         // During a handover, the first link starts a surge, which changes the mesh policy.
         if self.policies.iter().any(|(_, policy)| policy.is_in_handover) {
@@ -257,7 +258,7 @@ impl Core {
     /// again, since they may have refused it only because of its old secret.
     fn follow(&mut self, follow: &Follow, now: Now) {
         let has_entered = self.switch.follow(follow, &mut self.membership, now);
-        self.perform_effects(now.mono);
+        self.take_outputs(now.mono);
         self.send_policy(now.mono);
         if has_entered && self.membership.is_isolated() {
             self.restart_search(now.mono);
@@ -266,7 +267,7 @@ impl Core {
         }
     }
 
-    /// Returns when [`Event::Tick`] is due, unless another input comes first.
+    /// Returns when [`Input::Tick`] is due, unless another input comes first.
     pub(crate) fn next_deadline(&self) -> Duration {
         let is_in_use = self.membership.is_in_topic();
         let searches = [self.candidates.due(), self.isolated.due(), self.search.due()];
@@ -279,26 +280,21 @@ impl Core {
     }
 
     /// Takes the membership's outputs, and acts on the ones that concern the overlay.
-    fn perform_effects(&mut self, now: Duration) {
+    fn take_outputs(&mut self, now: Duration) {
         for output in self.membership.take_outputs() {
-            let Output::Effect(effect) = output else {
-                self.outputs.push(output);
-                continue;
-            };
-            match effect {
+            match output {
                 // A lost peer has responded to a dial, or any peer has while this node is isolated.
-                Effect::Join(peer) => self.connect(peer, now),
-                Effect::Forgotten { peer, reason: RemovalReason::ProbeFailed }
+                Output::Connect(peer) => self.connect(peer, now),
+                Output::Forgotten { peer, reason: RemovalReason::ProbeFailed }
                     if self.membership.neighbours().contains(&peer) =>
                 {
-                    self.outputs.extend([Output::Effect(effect), Output::Disconnect(peer)]);
+                    self.outputs.extend([output, Output::Disconnect(peer)]);
                 }
-                effect => {
-                    if let Effect::Forgotten { peer, reason: RemovalReason::Left } = &effect {
-                        self.candidates.left(peer, now);
-                    }
-                    self.outputs.push(Output::Effect(effect));
+                Output::Forgotten { peer, reason: RemovalReason::Left } => {
+                    self.candidates.left(&peer, now);
+                    self.outputs.push(output);
                 }
+                output => self.outputs.push(output),
             }
         }
     }
@@ -373,7 +369,7 @@ impl Core {
         let is_elsewhere =
             members.is_dialled_for(&peer, DialReason::Named) && !members.hears(&peer, now.mono);
         let error = answer.as_ref().err().copied();
-        members.take_in_topic(tag, Event::Probed { peer, answer }, now);
+        members.take_in_topic(tag, Input::Probed { peer, answer }, now);
         if !is_elsewhere || members.is_isolated() {
             return;
         }
@@ -386,7 +382,7 @@ impl Core {
             Some(FailKind::Refused | FailKind::Unsupported) => Priority::Low,
             _ => return,
         };
-        self.perform_effects(now.mono);
+        self.take_outputs(now.mono);
         self.request_neighbour(peer, priority);
     }
 

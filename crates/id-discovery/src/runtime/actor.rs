@@ -39,7 +39,7 @@ use crate::{
     bootstrap,
     core::{
         KeyringHint, PeerEvent, View,
-        membership::{self, Checkpoints, DialReason, Entry, Event, News, OwnFacts},
+        membership::{self, Checkpoints, DialReason, Entry, News, OwnFacts},
         overlay::{Core, Input, Output, Source},
     },
     gossip::{self, Notice, TopicCommand},
@@ -226,7 +226,7 @@ impl Actor {
                     self.checkpoints.on_failed();
                 },
                 Some(addr) = addrs.next() => self.on_addr(&addr),
-                () = sleep_until(deadline) => self.step(Event::Tick),
+                () = sleep_until(deadline) => self.step(Input::Tick),
             }
             self.resume_sync();
             self.run_due();
@@ -245,12 +245,12 @@ impl Actor {
         self.core.membership()
     }
 
-    fn step<'a>(&mut self, input: impl Into<Input<'a>>) {
+    fn step(&mut self, input: Input<'_>) {
         let outputs = self.core.handle(input, self.context.clock.now());
         self.perform_all(outputs);
     }
 
-    fn step_in<'a>(&mut self, tag: NetworkTag, input: impl Into<Input<'a>>) {
+    fn step_in(&mut self, tag: NetworkTag, input: Input<'_>) {
         let outputs = self.core.handle_in(tag, input, self.context.clock.now());
         self.perform_all(outputs);
     }
@@ -308,7 +308,7 @@ impl Actor {
 
     fn change(&mut self, facts: OwnFacts) {
         self.facts = facts;
-        self.step(Event::OwnChanged(self.facts.clone()));
+        self.step(Input::OwnChanged(self.facts.clone()));
     }
 
     fn on_addr(&mut self, addr: &EndpointAddr) {
@@ -353,17 +353,17 @@ impl Actor {
         match event {
             GossipEvent::NeighborUp(peer) => {
                 info!(event = "neighbour_up", peer = %peer, "neighbour up");
-                self.step_in(tag, Event::NeighbourUp(peer));
+                self.step_in(tag, Input::NeighbourUp(peer));
             }
             GossipEvent::NeighborDown(peer) => {
                 info!(event = "neighbour_down", peer = %peer, "neighbour down");
-                self.step_in(tag, Event::NeighbourDown(peer));
+                self.step_in(tag, Input::NeighbourDown(peer));
             }
             GossipEvent::Received(message) => {
                 let (message, from) = (&message.content, message.delivered_from);
-                self.step_in(tag, Event::Gossip { message, from });
+                self.step_in(tag, Input::Gossip { message, from });
             }
-            GossipEvent::Lagged => self.step(Event::Lagged),
+            GossipEvent::Lagged => self.step(Input::Lagged),
         }
     }
 
@@ -372,12 +372,12 @@ impl Actor {
             Ok(Outcome::Probed { tag, peer, route, from, answer }) => {
                 self.context.routes.dialled(peer, route);
                 from.into_iter().for_each(|addr| self.context.routes.reached_at(peer, addr));
-                self.step_in(tag, Event::Probed { peer, answer });
+                self.step_in(tag, Input::Probed { peer, answer });
             }
             Ok(Outcome::Synced { tag, peer, route, end }) => {
                 // A failed sync reveals nothing about the route: the peer may have refused it.
                 route.into_iter().for_each(|route| self.context.routes.dialled(peer, Some(route)));
-                self.step_in(tag, Event::Synced { peer, end });
+                self.step_in(tag, Input::Synced { peer, end });
             }
             Ok(Outcome::Reported) => {}
             Err(error) => warn!(%error, "a request's task failed"),
@@ -389,35 +389,30 @@ impl Actor {
     }
 
     fn perform(&mut self, output: Output) {
-        use membership::Effect;
-        let effect = match output {
-            Output::Effect(effect) => effect,
+        match output {
             Output::ObservedAddrsChanged => {
-                return self.announce_addrs(&self.context.own_addr());
+                self.announce_addrs(&self.context.own_addr());
             }
-            Output::Emit(event) => return self.pending_events.push(event),
+            Output::Emit(event) => self.pending_events.push(event),
             Output::RequestKeyring(peer) => {
-                return self.note_keyring(KeyringHint::Elsewhere(self.with_configured(peer)));
+                self.note_keyring(KeyringHint::Elsewhere(self.with_configured(peer)));
             }
             Output::RequestTags(request) => {
                 let (inputs, access) = (self.input_sender.clone(), self.context.access.clone());
                 let client = self.dial_order(&request.source).swap_remove(0).0;
                 self.tasks.spawn(fetch_tags(client, request, inputs, access));
-                return;
             }
-            Output::Silence { peer, is_silent } => return log_silence(peer, is_silent),
+            Output::Silence { peer, is_silent } => log_silence(peer, is_silent),
             Output::Stalled(length) => {
                 let millis = length.as_millis() as u64;
-                return info!(event = "stalled", millis, "this node was paused or overloaded");
+                info!(event = "stalled", millis, "this node was paused or overloaded");
             }
-            Output::In(tag, output) => return self.perform_in(tag, output),
-            Output::Topics(plans) => return self.set_topics(&plans),
-            Output::Disconnect(peer) => return self.command_all(|| TopicCommand::Disconnect(peer)),
-            Output::GraftAll => return self.command_all(|| TopicCommand::GraftAll),
-            Output::PollLinks(at) => return self.command_all(|| TopicCommand::Poll(at)),
-        };
-        match effect {
-            Effect::Probe(addr) => {
+            Output::In(tag, output) => self.perform_in(tag, output),
+            Output::Topics(plans) => self.set_topics(&plans),
+            Output::Disconnect(peer) => self.command_all(|| TopicCommand::Disconnect(peer)),
+            Output::GraftAll => self.command_all(|| TopicCommand::GraftAll),
+            Output::PollLinks(at) => self.command_all(|| TopicCommand::Poll(at)),
+            Output::Probe(addr) => {
                 let time = self.members().dial_timeout(&addr.id);
                 let time = time.map_or(PROBE_TIMEOUT, |time| time.min(PROBE_TIMEOUT));
                 let addr = self.context.routes.with_last_addr(addr);
@@ -426,7 +421,7 @@ impl Actor {
                 let can_wait = self.members().is_dialled_for(&addr.id, DialReason::Unverified);
                 self.tasks.spawn(probe(secrets.collect(), addr, can_wait));
             }
-            Effect::SyncFrom(peer) => {
+            Output::SyncFrom(peer) => {
                 let (tag, reconciler) = self.members().reconciler(rand::random());
                 let topic = self.topic(tag).unwrap_or(&self.topics[0]);
                 let (client, context) = (topic.client.clone(), topic.context.clone());
@@ -439,17 +434,17 @@ impl Actor {
                 );
                 self.tasks.spawn(if_admitted(context, peer, Box::pin(syncing)));
             }
-            Effect::Learned { entry, is_new } => self.learned(&entry, is_new),
-            Effect::Forgotten { peer, reason } => {
+            Output::Learned { entry, is_new } => self.learned(&entry, is_new),
+            Output::Forgotten { peer, reason } => {
                 let (reason, table_size) = (reason.as_str(), self.members().table_size());
                 self.context.address_book.remove(&peer);
                 self.note_configured(&peer);
                 let network = self.context.network.tag();
                 info!(event = "peer_removed", peer = %peer, reason, table_size, %network, "peer removed");
             }
-            Effect::ReserveSeq(seq) => self.unreserved = Some(seq),
-            // `finish_import` reports verdicts, and the core turns the others into outputs for a topic.
-            Effect::Judged(_) | Effect::Join(_) | Effect::Broadcast(_) => {}
+            Output::ReserveSeq(seq) => self.unreserved = Some(seq),
+            // `finish_import` reports verdicts, and the core makes the connections.
+            Output::Judged(_) | Output::Connect(_) => {}
         }
     }
 
@@ -505,7 +500,7 @@ impl Actor {
         if self.members().is_isolated() {
             join_all(self.topics.iter_mut().map(JoinedTopic::finish_join)).await;
         }
-        self.step(Event::Leaving);
+        self.step(Input::Leaving);
         self.write_due().await;
         join_all(self.topics.drain(..).map(JoinedTopic::close)).await;
     }

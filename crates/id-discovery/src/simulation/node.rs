@@ -24,7 +24,7 @@ use crate::{
     core::{
         AccessList, KeyringHint, Now, PeerEvent, View,
         failure_detector::LinkCounters,
-        membership::{Event, Membership, MembershipConfig, OwnFacts},
+        membership::{Membership, MembershipConfig, OwnFacts},
         overlay::{Core, Input},
     },
     gossip::{
@@ -184,8 +184,9 @@ impl Node {
             config.max_received_per_sec = NonZeroU64::new(100).expect("not zero");
         }
         let id = key.public();
-        let (mut membership, _) = Membership::new(key, config, facts, params.seq_floor, now);
+        let mut membership = Membership::start(key, config, facts, params.seq_floor, now);
         membership.begin_with_tags(params.tags, now);
+        membership.take_outputs();
         membership.remember(params.remembered, now);
         membership.begin_with_known(params.known, all.is_private, now);
         let mut rng = StdRng::seed_from_u64(seed);
@@ -282,7 +283,7 @@ impl Node {
         self.gossip(mesh::Input::Join(Vec::new()), world);
         if self.inner().first.is_some() {
             self.gossip(mesh::Input::Join(seeds.to_vec()), world);
-            return self.step(Event::Tick, world);
+            return self.step(Input::Tick, world);
         }
         self.set_seeds(seeds, world);
     }
@@ -311,7 +312,7 @@ impl Node {
     }
 
     pub(super) fn leave(&mut self, world: &mut World<'_>) {
-        self.step(Event::Leaving, world);
+        self.step(Input::Leaving, world);
         self.in_each_topic(world, Self::quit);
     }
 
@@ -399,14 +400,14 @@ impl Node {
                 let inner = self.inner.as_mut().expect("not a placeholder");
                 if world.now() >= inner.ticks_at {
                     inner.ticks_at = Duration::MAX;
-                    self.step(Event::Tick, world);
+                    self.step(Input::Tick, world);
                 }
             }
             SimEvent::Probed { peer, answer } => {
                 let is_alive = world.network.nodes[peer].is_alive;
                 let answer = answer.and_then(|it| is_alive.then_some(it).ok_or(FailKind::Timeout));
                 let (peer, is_reachable) = (world.key(peer), answer.is_ok());
-                self.step(Event::Probed { peer, answer }, world);
+                self.step(Input::Probed { peer, answer }, world);
                 self.first_release_on_probed(peer, is_reachable, world);
             }
             SimEvent::Synced { with, response } => self.on_synced(world.key(with), response, world),
@@ -477,11 +478,11 @@ impl Node {
         self.step(Input::Links(at, links), world);
     }
 
-    pub(super) fn step<'a>(&mut self, event: impl Into<Input<'a>>, world: &mut World<'_>) {
+    pub(super) fn step(&mut self, input: Input<'_>, world: &mut World<'_>) {
         let now = self.clock(world);
         let effects = self.inner.as_mut().expect("not a placeholder").core.handle_in(
             world.network.topic,
-            event,
+            input,
             now,
         );
         self.perform_all(effects, world);

@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, Release, SimEvent, World, node::Node};
 use crate::core::{
-    membership::{Event, SyncEnd},
+    membership::SyncEnd,
     overlay::Input,
     reconcile::{Item, Request},
 };
@@ -82,9 +82,9 @@ impl Node {
             if !self.members().wants_more_of(&by) {
                 break;
             }
-            self.step(Event::Told { item, by }, world);
+            self.step(Input::Told { item, by }, world);
         }
-        self.step(Event::Synced { peer: by, end }, world);
+        self.step(Input::Synced { peer: by, end }, world);
     }
 }
 

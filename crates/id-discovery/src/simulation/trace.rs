@@ -4,10 +4,7 @@ use id_proto::GossipMessage;
 use iroh_gossip::api::Event as TopicEvent;
 
 use super::{World, presence::kind_of, tests::report};
-use crate::core::{
-    membership::Effect,
-    overlay::{Output, TopicOutput},
-};
+use crate::core::overlay::{Output, TopicOutput};
 
 impl World<'_> {
     pub(super) fn trace(&self, output: &Output) {
@@ -22,8 +19,8 @@ impl World<'_> {
                 Ok(GossipMessage::Leave(it)) => Some(("leave", it.claimed().node_id)),
                 _ => None,
             },
-            Output::Effect(Effect::Probe(addr)) => Some(("dial", addr.id)),
-            Output::Effect(Effect::SyncFrom(peer)) => Some(("sync", *peer)),
+            Output::Probe(addr) => Some(("dial", addr.id)),
+            Output::SyncFrom(peer) => Some(("sync", *peer)),
             Output::In(_, TopicOutput::Join(peer)) => Some(("join", *peer)),
             Output::In(_, TopicOutput::RequestNeighbour(peer, _)) => Some(("request", *peer)),
             Output::Topics(plans) => Some((

@@ -18,7 +18,8 @@ use id_proto::{
 
 use self::{schedule::AnnounceSchedule, seq::Seq};
 use super::{
-    Effect, Event, Membership, MembershipConfig, Now, Outbox, Table, Topic,
+    Input, Membership, MembershipConfig, Now, Outbox, Table, Topic,
+    statement::Recall,
     table::duplicate::{Duplicates, Response},
 };
 use crate::core::{failure_detector::FailureTimeout, timings::SURGE};
@@ -403,7 +404,8 @@ impl Announcer {
 
     /// Broadcasts a retraction that cancels no suspicion, but makes the peer announce itself.
     pub(super) fn recall(&self, peer: PublicKey, subjects: &Subjects, now: Now, out: &mut Outbox) {
-        self.drafts(peer, subjects, 0, now).for_each(|it| self.send_retraction(it, out));
+        self.drafts(peer, subjects, Recall::WIRE_SEQ, now)
+            .for_each(|it| self.send_retraction(it, out));
     }
 
     fn send_retraction(&self, draft: Suspicion, out: &mut Outbox) {
@@ -535,16 +537,15 @@ impl Membership {
                 self.announcer.schedule.expedite(now);
             }
         }
-        self.handle_buffered(Event::Tick, now);
+        self.take(Input::Tick, now);
     }
 
     /// Sets the tags before the first broadcast, without scheduling another one.
-    pub(crate) fn begin_with_tags(&mut self, tags: Tags, now: Now) -> Vec<Effect> {
+    pub(crate) fn begin_with_tags(&mut self, tags: Tags, now: Now) {
         if !tags.is_empty() {
             self.announcer.signer.tags = tags;
             self.announcer.renew(&self.table, now, &mut self.out);
         }
-        self.take_effects()
     }
 
     /// Returns the newest keyring version that this node announces.
@@ -577,7 +578,7 @@ impl Membership {
                 announcer.schedule.on_change(now);
             }
         }
-        self.handle_buffered(Event::Tick, now);
+        self.take(Input::Tick, now);
     }
 
     /// Sets and announces this node's failure timeout.

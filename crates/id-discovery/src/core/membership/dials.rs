@@ -18,7 +18,7 @@ use id_client::FailKind;
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
 use super::{
-    Budget, Effect, Entry, Membership, Now, Removal, RetryPriority, liveness::lanes::Lanes,
+    Budget, Entry, Membership, Now, Output, Removal, RetryPriority, liveness::lanes::Lanes,
 };
 
 /// A request without a result is abandoned after this time, so that a lost result does not leak its
@@ -201,7 +201,7 @@ impl Membership {
         now: Duration,
     ) -> &mut Dial {
         let dial = self.dials.in_flight.entry(addr.id).or_insert_with(|| {
-            self.out.push(Effect::Probe(addr));
+            self.out.push(Output::Probe(addr));
             Dial { since: now, ..Dial::default() }
         });
         if !dial.reasons.contains(&reason) {

@@ -1,77 +1,14 @@
-//! The inputs and outputs of a membership, and its notion of time.
+//! The values that a membership's inputs and outputs carry, and its notion of time.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use id_client::{AddressPolicy, FailKind};
-use id_proto::{
-    Source, Statement, UnverifiedAnnouncement,
-    iroh_base::{EndpointAddr, PublicKey},
-    limits,
-};
+use id_client::FailKind;
+use id_proto::{Source, Statement, UnverifiedAnnouncement, iroh_base::PublicKey, limits};
 
-use super::{Entry, OwnFacts, Refusal};
-use crate::core::AccessList;
+use super::Refusal;
 
 /// The announcement with which a peer answered a dial, or the reason for the failure.
 pub(crate) type ProbeResult = Result<UnverifiedAnnouncement, FailKind>;
-
-/// An input to [`super::Membership::handle`].
-#[derive(Debug)]
-pub enum Event<'a> {
-    /// A gossip message arrived.
-    Gossip {
-        /// The undecoded message.
-        message: &'a [u8],
-        /// The neighbour that delivered it, which need not be its author.
-        from: PublicKey,
-    },
-    /// An entry of a sync response arrived.
-    Told {
-        /// The undecoded entry.
-        item: &'a [u8],
-        /// The responder.
-        by: PublicKey,
-    },
-    /// An operator imports a peer.
-    Handed {
-        /// The undecoded signed announcement.
-        signed: &'a [u8],
-        /// The operator.
-        by: PublicKey,
-    },
-    /// A sync has ended.
-    Synced {
-        /// The responder.
-        peer: PublicKey,
-        /// The outcome.
-        end: SyncEnd,
-    },
-    /// A probe has ended.
-    Probed {
-        /// The dialled peer, authenticated by the handshake.
-        peer: PublicKey,
-        /// The peer's newest announcement, or the reason for the failure.
-        answer: Result<UnverifiedAnnouncement, FailKind>,
-    },
-    /// A gossip neighbour connected.
-    NeighbourUp(PublicKey),
-    /// A gossip neighbour disconnected.
-    NeighbourDown(PublicKey),
-    /// Incoming gossip messages were dropped.
-    Lagged,
-    /// This node's announced properties may have changed.
-    OwnChanged(OwnFacts),
-    /// The policy for dialling announced addresses has changed.
-    PolicyChanged(AddressPolicy),
-    /// The allow and deny lists have changed.
-    AccessChanged(Arc<AccessList>),
-    /// The configured bootstrap peers have changed.
-    ConfiguredChanged(BTreeSet<PublicKey>),
-    /// [`super::Membership::next_deadline`] has passed.
-    Tick,
-    /// The node is shutting down, and stops announcing itself.
-    Leaving,
-}
 
 /// The outcome of a sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,40 +19,6 @@ pub enum SyncEnd {
     Failed,
     /// The peer serves no table: it runs another program or release.
     NoSource,
-}
-
-/// An action for the driver to perform.
-#[derive(Debug, Clone)]
-pub enum Effect {
-    /// Broadcast the message to the gossip topic.
-    Broadcast(Vec<u8>),
-    /// Dial the peer, at these addresses if there are any, and request its announcement. Report by
-    /// [`Event::Probed`] exactly once, within 10 s. A lost report blocks a probe slot for a minute.
-    Probe(EndpointAddr),
-    /// Request the peer's table. Report each entry by [`Event::Told`], and the end by
-    /// [`Event::Synced`] exactly once, even if the peer vanishes. No other sync starts until then,
-    /// or until two minutes have passed.
-    SyncFrom(PublicKey),
-    /// Make the peer a gossip neighbour: it is alive, but the overlay does not connect to it.
-    Join(PublicKey),
-    /// A peer was added or updated. Its addresses may be dialled.
-    Learned {
-        /// The peer's new entry.
-        entry: Arc<Entry>,
-        /// Whether the peer was added.
-        is_new: bool,
-    },
-    /// A peer was removed from the table.
-    Forgotten {
-        /// The peer.
-        peer: PublicKey,
-        /// The reason.
-        reason: RemovalReason,
-    },
-    /// Report the result of an import to the operator. Emitted once for each [`Event::Handed`].
-    Judged(Verdict),
-    /// Persist, before the next effect, that sequence numbers up to this one may be in use.
-    ReserveSeq(u64),
 }
 
 /// The result of checking an announcement.

@@ -34,7 +34,7 @@ impl Membership {
 
     /// Queues an action in a topic, after the outputs so far.
     pub(crate) fn send(&mut self, tag: NetworkTag, output: TopicOutput) {
-        self.out.outputs.push(Output::In(tag, output));
+        self.out.push(Output::In(tag, output));
     }
 
     /// Returns the number of peers in the table.
@@ -187,7 +187,7 @@ impl Membership {
         self.syncs.is_wanted(by)
     }
 
-    /// Returns the topic and the state with which to perform an [`super::Effect::SyncFrom`].
+    /// Returns the topic and the state with which to perform an [`Output::SyncFrom`].
     pub(crate) fn reconciler(&self, salt: [u8; 16]) -> (NetworkTag, Reconciler) {
         let tag = self.syncs.topic().unwrap_or(self.tag());
         let copies = self.topic(tag).into_iter().flat_map(|it| it.copies.values());

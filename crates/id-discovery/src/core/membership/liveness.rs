@@ -31,8 +31,9 @@ use id_proto::{
 
 use self::challenges::{STAGE_STEPS, Stage};
 use super::{
-    Budget, DialReason, Effect, Membership, Moment, Now, Output, Refusal, Release, Removal,
+    Budget, DialReason, Membership, Moment, Now, Output, Refusal, Release, Removal,
     event::{ProbeResult, Provenance},
+    statement::Recall,
     table::{
         DialEnd, Dialled,
         record::{Record, State},
@@ -79,48 +80,58 @@ impl Membership {
     ) -> Result<(), Refusal> {
         self.check_origin(tag, retraction.claimed(), now)?;
         let Suspicion { node_id: by, suspect, suspect_seq, seq, .. } = retraction.claimed().0;
-        // A retraction with `seq` 0 is a recall. One that names this node's current announcement is
-        // treated as a recall too: the node has missed the suspicion, and may have been removed.
-        let is_recall = seq == 0 || suspect_seq == self.announcer.own_in(tag).seq;
-        if suspect == self.me
-            && is_recall
-            && self.announcer.needs_recall_response(tag, suspect_seq, now.mono)
-        {
-            self.check_signature(retraction, Provenance::Gossip(from), now)?;
-            self.announcer.overtake_stand_in(now);
-            self.announcer.refute(now);
-            return Ok(());
-        }
-        if seq == 0 {
-            self.on_recall_of_lost(suspect);
-            let is_missed = by == from && self.leave_after(&suspect, suspect_seq).is_some();
-            if is_missed && self.budgets.has(&from, Budget::Return, now.mono) {
-                self.check_signature(retraction, Provenance::Gossip(from), now)?;
-                self.budgets.charge(from, Budget::Return, now.mono);
-                self.repeat_leave(&suspect, suspect_seq);
-                return Ok(());
-            }
-        }
-        // A neighbour recalls a peer that it has removed. This node only challenges the peer, and
-        // the peer's response to the recall ends that challenge.
-        let is_disputed =
-            |held: &u64| by == from && *held == suspect_seq && self.is_judged_in(tag, &suspect);
-        let disputed = self.alive_seq(&suspect).filter(is_disputed);
-        let is_challenged = self.challenges.since(&suspect).is_some();
-        if seq == 0 && (disputed.is_some() || is_challenged && self.is_large()) {
-            self.check_signature(retraction, Provenance::Gossip(from), now)?;
-            if !is_challenged {
-                self.follow_challenge(suspect, suspect_seq, now);
-            } else if self.is_large() {
-                self.challenges.on_recall(suspect, disputed, now.mono + self.step_of(&suspect));
-            }
-            return Ok(());
+        // If it names this node's current announcement, the node has missed the suspicion, and may
+        // have been removed.
+        if suspect == self.me && suspect_seq == self.announcer.own_in(tag).seq {
+            let recall = Recall { by, peer: suspect, known_seq: suspect_seq };
+            return self.admit_recall(tag, recall, retraction, from, now);
         }
         if !self.suspicions.is_retractable(&suspect, &by, seq) {
             return Err(Refusal::NotNewer);
         }
         self.check_signature(retraction, Provenance::Gossip(from), now)?;
         self.note_retraction(suspect, by, now);
+        Ok(())
+    }
+
+    pub(super) fn admit_recall(
+        &mut self,
+        tag: NetworkTag,
+        Recall { by, peer, known_seq }: Recall,
+        signed: UnverifiedRetraction,
+        from: PublicKey,
+        now: Now,
+    ) -> Result<(), Refusal> {
+        self.check_origin(tag, signed.claimed(), now)?;
+        if peer == self.me && self.announcer.needs_recall_response(tag, known_seq, now.mono) {
+            self.check_signature(signed, Provenance::Gossip(from), now)?;
+            self.announcer.overtake_stand_in(now);
+            self.announcer.refute(now);
+            return Ok(());
+        }
+        self.on_recall_of_lost(peer);
+        let is_missed = by == from && self.leave_after(&peer, known_seq).is_some();
+        if is_missed && self.budgets.has(&from, Budget::Return, now.mono) {
+            self.check_signature(signed, Provenance::Gossip(from), now)?;
+            self.budgets.charge(from, Budget::Return, now.mono);
+            self.repeat_leave(&peer, known_seq);
+            return Ok(());
+        }
+        // A neighbour recalls a peer that it has removed. This node only challenges the peer, and
+        // the peer's response to the recall ends that challenge.
+        let is_disputed =
+            |held: &u64| by == from && *held == known_seq && self.is_judged_in(tag, &peer);
+        let disputed = self.alive_seq(&peer).filter(is_disputed);
+        let is_challenged = self.challenges.since(&peer).is_some();
+        if disputed.is_none() && !(is_challenged && self.is_large()) {
+            return Err(Refusal::NotNewer);
+        }
+        self.check_signature(signed, Provenance::Gossip(from), now)?;
+        if !is_challenged {
+            self.follow_challenge(peer, known_seq, now);
+        } else if self.is_large() {
+            self.challenges.on_recall(peer, disputed, now.mono + self.step_of(&peer));
+        }
         Ok(())
     }
 
@@ -312,7 +323,7 @@ impl Membership {
         // An isolated node dials all known peers, and joins any that answers.
         if (is_back || is_outside || self.is_isolated()) && !self.neighbours.contains(&peer) {
             self.syncs.want_from(peer, now.mono);
-            self.out.push(Effect::Join(peer));
+            self.out.push(Output::Connect(peer));
         }
         if self.is_isolated() {
             self.neighbours.on_answered(&peer, now.mono);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use id_proto::NetworkTag;
 
 use super::{
-    Effect, Refusal, Removal, RemovalReason, liveness::suspicions::SuspicionCounts,
+    Refusal, Removal, RemovalReason, liveness::suspicions::SuspicionCounts,
     table::refusals::Refusals,
 };
 use crate::core::{
@@ -39,8 +39,8 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn push(&mut self, effect: Effect) {
-        self.outputs.push(Output::Effect(effect));
+    pub(super) fn push(&mut self, output: Output) {
+        self.outputs.push(output);
     }
 
     /// Queues a broadcast. An urgent one is pushed to all neighbours at once, including Plumtree's

@@ -221,7 +221,7 @@ impl Membership {
         former: &BTreeSet<PublicKey>,
         now: Now,
     ) {
-        self.out.outputs.push(Output::Topics(plans.clone()));
+        self.out.push(Output::Topics(plans.clone()));
         let is_same =
             plans.iter().map(|it| it.network.tag()).eq(self.topics.iter().map(|it| it.tag));
         let is_planned = |tag: &NetworkTag| plans.iter().any(|it| it.network.tag() == *tag);

@@ -6,7 +6,7 @@ use id_client::AddressPolicy;
 use id_proto::{NetworkTag, Source, iroh_base::PublicKey};
 
 use super::{
-    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd,
+    Entry, Membership, Now, Output, Removal, RetryPriority, SyncEnd,
     liveness::challenges::STAGE_STEPS, sync::SMALL_TABLE,
 };
 use crate::core::{AccessList, roster::ReservedNames, timings::SURGE};
@@ -64,7 +64,7 @@ impl Membership {
             return;
         }
         if self.neighbours.answered_at(&peer).is_some() {
-            self.out.push(Effect::Join(peer));
+            self.out.push(Output::Connect(peer));
         }
         self.remove_neighbour(&peer);
         // The peer may just have other neighbours now, and then announces itself on schedule.
@@ -144,7 +144,7 @@ impl Membership {
         if *self.policy != policy {
             self.policy = Arc::new(policy);
             let entries = self.table.iter().cloned();
-            entries.for_each(|entry| self.out.push(Effect::Learned { entry, is_new: false }));
+            entries.for_each(|entry| self.out.push(Output::Learned { entry, is_new: false }));
         }
     }
 

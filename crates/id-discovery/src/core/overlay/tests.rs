@@ -52,8 +52,8 @@ fn neighbour(core: &mut Core, has_relay: bool, now: Duration) -> PublicKey {
     };
     let signed = SignedAnnouncement::sign(announcement, &key).unwrap();
     let (from, message) = (key.public(), GossipMessage::announce(&signed));
-    core.handle(Event::NeighbourUp(from), at(now));
-    core.handle(Event::Gossip { message: &message, from }, at(now));
+    core.handle(Input::NeighbourUp(from), at(now));
+    core.handle(Input::Gossip { message: &message, from }, at(now));
     from
 }
 
@@ -70,7 +70,7 @@ fn fall_silent(core: &mut Core, peer: PublicKey, from: Duration) -> Vec<Output> 
 /// Returns the relays at which the peer is dialled.
 fn asked_at(effects: &[Output], peer: PublicKey) -> Vec<RelayUrl> {
     let asked = effects.iter().filter_map(|effect| match effect {
-        Output::Effect(Effect::Probe(addr)) if addr.id == peer => Some(addr),
+        Output::Probe(addr) if addr.id == peer => Some(addr),
         _ => None,
     });
     asked.flat_map(|addr| addr.relay_urls().cloned()).collect()
@@ -89,7 +89,7 @@ fn peer_without_a_relay_is_not_dialled_at_relays() {
     let mut core = core();
     let peer = neighbour(&mut core, false, SECOND);
     let effects = fall_silent(&mut core, peer, SECOND);
-    let is_probe = |effect: &Output| matches!(effect, Output::Effect(Effect::Probe(_)));
+    let is_probe = |effect: &Output| matches!(effect, Output::Probe(_));
     assert!(effects.iter().any(is_probe));
     assert!(asked_at(&effects, peer).is_empty());
 }
@@ -114,7 +114,7 @@ fn bare_id_is_dialled_at_local_relays() {
     let peer = SecretKey::from_bytes(&[3; 32]).public();
     core.handle(Input::Configured([(peer, peer.into())].into()), at(SECOND));
     let later: Vec<_> =
-        (2..20).flat_map(|second| core.handle(Event::Tick, at(second * SECOND))).collect();
+        (2..20).flat_map(|second| core.handle(Input::Tick, at(second * SECOND))).collect();
     assert!(asked_at(&later, peer).contains(&relay("b")));
 }
 
@@ -122,7 +122,7 @@ fn bare_id_is_dialled_at_local_relays() {
 fn leave_follows_a_graft_of_all_neighbours() {
     let mut core = core();
     neighbour(&mut core, false, SECOND);
-    let outputs = core.handle(Event::Leaving, at(SECOND));
+    let outputs = core.handle(Input::Leaving, at(SECOND));
     let position = |is_meant: fn(&Output) -> bool| outputs.iter().position(is_meant).unwrap();
     assert!(
         position(|it| matches!(it, Output::GraftAll))
@@ -135,16 +135,16 @@ fn long_isolation_has_mostly_brief_dials_and_no_longer_pauses() {
     let mut core = core();
     let peer = neighbour(&mut core, false, SECOND);
     core.handle(Input::Found { peer: peer.into(), source: Source::Remembered }, at(SECOND));
-    core.handle(Event::NeighbourDown(peer), at(SECOND));
+    core.handle(Input::NeighbourDown(peer), at(SECOND));
     let (mut dials, mut n_joins, mut ends_at) = (Vec::new(), 0, None);
     for now in (5..5 * 3600).map(|n| n * SECOND / 5) {
         let event = match ends_at.take_if(|end| now >= *end) {
-            Some(_) => Event::Probed { peer, answer: Err(FailKind::Timeout) },
-            None => Event::Tick,
+            Some(_) => Input::Probed { peer, answer: Err(FailKind::Timeout) },
+            None => Input::Tick,
         };
         for output in core.handle(event, at(now)) {
             match output {
-                Output::Effect(Effect::Probe(_)) => {
+                Output::Probe(_) => {
                     let timeout = core.membership.dial_timeout(&peer).unwrap_or(10 * SECOND);
                     ends_at = Some(now + timeout);
                     dials.push((now, timeout));

@@ -9,11 +9,7 @@ use tracing::info;
 
 use super::{Actor, by_id};
 use crate::{
-    core::{
-        KeyringHint,
-        membership::{Event, OwnFacts},
-        overlay::Input,
-    },
+    core::{KeyringHint, membership::OwnFacts, overlay::Input},
     gossip::Notice,
     runtime::config::address_policy,
 };
@@ -65,7 +61,7 @@ impl Actor {
     /// Updates the dial policy for the node's own addresses.
     pub(super) fn open_policy(&mut self, own: &EndpointAddr) {
         let policy = self.context.policy_at(own);
-        self.step(Event::PolicyChanged(policy));
+        self.step(Input::PolicyChanged(policy));
     }
 
     /// Records the endpoint's relays, and allows dialling peers that announce them.

@@ -12,10 +12,7 @@ use tokio::time::timeout;
 
 use super::Actor;
 use crate::{
-    core::{
-        membership::{Effect, Event},
-        overlay::Output,
-    },
+    core::overlay::{Input, Output},
     net::Context,
     rpc::operator::{Imported, Verdicts},
 };
@@ -57,9 +54,9 @@ impl Actor {
                 continue;
             }
             let (tag, now) = (self.topic_of(signed), self.context.clock.now());
-            for effect in self.core.handle_in(tag, Event::Handed { signed, by }, now) {
+            for effect in self.core.handle_in(tag, Input::Handed { signed, by }, now) {
                 match effect {
-                    Output::Effect(Effect::Judged(verdict)) => verdicts.count(verdict),
+                    Output::Judged(verdict) => verdicts.count(verdict),
                     other => self.perform(other),
                 }
             }

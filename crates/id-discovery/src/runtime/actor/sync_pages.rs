@@ -7,7 +7,7 @@ use id_proto::{IdRange, NetworkTag, iroh_base::PublicKey};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{Actor, yield_periodically};
-use crate::core::{membership::Event, overlay::Input};
+use crate::core::overlay::Input;
 
 /// After each page, a throttled sync waits for this multiple of the time that the page took to
 /// process. Origin: ten flooded nodes then leave most of two cores free for queries.
@@ -38,7 +38,7 @@ impl Actor {
         }
         for (n, item) in (1..).zip(&sync.entries) {
             yield_periodically(n).await;
-            self.step_in(sync.tag, Event::Told { item, by: sync.by });
+            self.step_in(sync.tag, Input::Told { item, by: sync.by });
         }
         let rest = match self.members().throttles_sync(&sync.by) {
             true => MAX_PAGE_DELAY.min(started.elapsed() * PAGE_DELAY_FACTOR),

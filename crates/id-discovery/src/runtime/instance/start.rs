@@ -24,10 +24,9 @@ use crate::{
         Counts, Role,
         keyring::Restrictions,
         membership::{
-            Checkpoints, Effect, Event, Membership, MembershipConfig, OwnFacts, TopicPlan,
-            floor_without_record,
+            Checkpoints, Membership, MembershipConfig, OwnFacts, TopicPlan, floor_without_record,
         },
-        overlay::{Core, Input, Output},
+        overlay::{Core, Input},
     },
     net::{
         AddressBook, Clock, Context, Evidence, HostConfig, KeyringHints, Routes, Supervisor,
@@ -103,8 +102,9 @@ impl Instance {
         let name = options.restrictions.name_of(&endpoint.id(), config.name.as_deref());
         warn_if_taken(config.name.as_deref(), name.as_deref());
         let facts = OwnFacts { name, blob_count: 0, addrs };
-        let (mut membership, mut first) = membership(&endpoint, &config, here, &facts, clock);
-        first.extend(membership.begin_with_tags(tags, clock.now()));
+        let mut membership = membership(&endpoint, &config, here, &facts, clock);
+        membership.begin_with_tags(tags, clock.now());
+        let mut first = membership.take_outputs();
         membership.remember(remembered.clone(), clock.now());
         let known = known_peers(&config, &options, clock.now().unix);
         membership.begin_with_known(known, config.network.is_private(), clock.now());
@@ -228,13 +228,11 @@ impl Instance {
             is_removed: false,
         }]);
         remembered.iter().for_each(|peer| actor.note_listed(peer));
-        let mut first: Vec<_> = first.into_iter().map(Output::Effect).collect();
         // Apply the restrictions before the configured access list, so that the effective list
         // never admits a restricted peer in between.
-        for input in [
-            Input::Restrict(options.restrictions.into()),
-            Event::AccessChanged(configured_access).into(),
-        ] {
+        for input in
+            [Input::Restrict(options.restrictions.into()), Input::AccessChanged(configured_access)]
+        {
             first.extend(actor.core.handle(input, clock.now()));
         }
         let acting = actor.run(first, remembered_addrs, sources);
@@ -319,7 +317,7 @@ fn membership(
     address_policy: AddressPolicy,
     facts: &OwnFacts,
     clock: Clock,
-) -> (Membership, Vec<Effect>) {
+) -> Membership {
     let lead = floor_without_record(clock.now().unix);
     // A node without a data directory has a new identity, so any sequence number is fresh.
     let seq_floor = config.data_dir.as_ref().map_or(0, |dir| dir.seq_floor().max(lead));
@@ -333,7 +331,7 @@ fn membership(
         ..config.membership.clone()
     };
     let key = endpoint.secret_key().clone();
-    Membership::new(key, membership, facts.clone(), seq_floor, clock.now())
+    Membership::start(key, membership, facts.clone(), seq_floor, clock.now())
 }
 
 fn features(config: &NodeConfig, hosts: &HostConfig, has_blobs: bool) -> Vec<String> {

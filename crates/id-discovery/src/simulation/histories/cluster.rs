@@ -16,7 +16,6 @@ use crate::{
     core::{
         KeyringHint,
         keyring::{ActiveNetworks, Secrets, SigningKeys},
-        membership::Event,
         overlay::Input,
         sync_queue::{SyncJob, SyncKind},
     },
@@ -191,7 +190,7 @@ impl<'a> Cluster<'a> {
             let (host, network) = (&mut self.hosts[id], &mut self.network);
             host.params.n_moves += 1;
             network.break_links(id);
-            host.step(Event::OwnChanged(host.params.facts()).into(), network);
+            host.step(Input::OwnChanged(host.params.facts()), network);
             host.step(Input::AddressGained, network);
         }
     }

@@ -14,7 +14,7 @@ use crate::{
         AccessList, KeyringHint, PeerEvent, View,
         failure_detector::FailureTimeout,
         keyring::{Secrets, SigningKeys},
-        membership::{Event, News, floor_without_record},
+        membership::{News, floor_without_record},
         overlay::{Input, Source},
         rotation::{Follow, Syncer},
         standing::{Channels, Listing},
@@ -92,7 +92,7 @@ impl Host {
         let seeds: Vec<_> = self.bootstrap.iter().map(|peer| peer.id).collect();
         network.launch(self.id, Release::Current, params, &seeds);
         self.step(Input::Restrict(restrictions.into()), network);
-        self.step(Event::AccessChanged(Arc::default()).into(), network);
+        self.step(Input::AccessChanged(Arc::default()), network);
         if self.is_patient {
             let timeout = FailureTimeout::new(Duration::from_secs(600)).expect("in range");
             self.step(Input::FailureTimeout(timeout), network);

@@ -12,7 +12,7 @@ use crate::core::{
 use crate::{
     core::{
         KeyringHint,
-        membership::{Effect as MemberEffect, Event, RemovalReason},
+        membership::RemovalReason,
         overlay::{Input, Output},
     },
     gossip::{Notice, mesh, wire},
@@ -28,7 +28,20 @@ impl Node {
         for output in outputs {
             world.trace(&output);
             match output {
-                Output::Effect(effect) => self.perform(effect, world),
+                Output::Probe(addr) => {
+                    let timeout = self.members().dial_timeout(&addr.id);
+                    let timeout = timeout.map_or(DIAL_TIMEOUT, |it| it.min(DIAL_TIMEOUT));
+                    self.probe(world.id(&addr.id), timeout, world);
+                }
+                Output::SyncFrom(peer) => self.sync(world.id(&peer), world),
+                Output::Forgotten { peer, reason } => {
+                    let is_lost = reason != RemovalReason::Left && world.is_alive(&peer);
+                    world.counts().false_removals += u64::from(is_lost);
+                }
+                Output::Learned { entry, .. } => self.hint(|| {
+                    Some(KeyringHint::Has(entry.node_id(), entry.announcement.keyring()?))
+                }),
+                Output::Connect(_) | Output::Judged(_) | Output::ReserveSeq(_) => {}
                 Output::In(tag, output) => {
                     self.in_topic(tag, world, |node, world| node.perform_in(output, world))
                 }
@@ -116,28 +129,6 @@ impl Node {
         }
     }
 
-    fn perform(&mut self, effect: MemberEffect, world: &mut World<'_>) {
-        match effect {
-            MemberEffect::Probe(addr) => {
-                let timeout = self.members().dial_timeout(&addr.id);
-                let timeout = timeout.map_or(DIAL_TIMEOUT, |it| it.min(DIAL_TIMEOUT));
-                self.probe(world.id(&addr.id), timeout, world);
-            }
-            MemberEffect::SyncFrom(peer) => self.sync(world.id(&peer), world),
-            MemberEffect::Forgotten { peer, reason } => {
-                let is_lost = reason != RemovalReason::Left && world.is_alive(&peer);
-                world.counts().false_removals += u64::from(is_lost);
-            }
-            MemberEffect::Learned { entry, .. } => {
-                self.hint(|| Some(KeyringHint::Has(entry.node_id(), entry.announcement.keyring()?)))
-            }
-            MemberEffect::Broadcast(_)
-            | MemberEffect::Join(_)
-            | MemberEffect::Judged(_)
-            | MemberEffect::ReserveSeq(_) => {}
-        }
-    }
-
     /// Passes an input to the mesh, and performs its outputs. Events are handled last, because the
     /// real actor receives them only after the frames have been sent.
     pub(super) fn gossip(&mut self, input: mesh::Input, world: &mut World<'_>) {
@@ -188,11 +179,11 @@ impl Node {
         match event {
             TopicEvent::NeighborUp(peer) => {
                 world.counts().neighbours_up += 1;
-                self.step(Event::NeighbourUp(peer), world);
+                self.step(Input::NeighbourUp(peer), world);
             }
             TopicEvent::NeighborDown(peer) => {
                 world.counts().neighbours_down += 1;
-                self.step(Event::NeighbourDown(peer), world);
+                self.step(Input::NeighbourDown(peer), world);
             }
             TopicEvent::Lagged => {}
             // The first release ignores suspicions and retractions.
@@ -200,7 +191,7 @@ impl Node {
                 if self.inner().first.is_some() && it.content.first() >= Some(&2) => {}
             TopicEvent::Received(it) => {
                 world.counts().deliveries += 1;
-                self.step(Event::Gossip { message: &it.content, from: it.delivered_from }, world);
+                self.step(Input::Gossip { message: &it.content, from: it.delivered_from }, world);
             }
         }
     }

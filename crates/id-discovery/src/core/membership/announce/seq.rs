@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use crate::core::membership::{Effect, Now, Outbox};
+use crate::core::membership::{Now, Outbox, Output};
 
 /// How far beyond the start of a run sequence numbers are reserved on disk. Origin: releases up to
 /// 0.1.4 reserve this far ahead of the clock.
@@ -57,7 +57,7 @@ impl Seq {
         if self.last > self.reserved {
             self.reserved =
                 floor_without_record(start).max(self.last.saturating_add(MIN_RESERVATION));
-            out.push(Effect::ReserveSeq(self.reserved));
+            out.push(Output::ReserveSeq(self.reserved));
         }
         self.last
     }

@@ -133,7 +133,7 @@ impl Membership {
             if self.neighbours.on_silent(*peer, self.timeout_of(peer), now.mono)
                 == Silence::DeadLink
             {
-                self.out.outputs.push(Output::Disconnect(*peer));
+                self.out.push(Output::Disconnect(*peer));
             }
         }
         // A neighbour that responds to a new dial while its link stays silent has restarted, so the
@@ -144,7 +144,7 @@ impl Membership {
                 .answered_at(peer)
                 .is_some_and(|at| now.mono >= at + self.step_of(peer))
             {
-                self.out.outputs.push(Output::Disconnect(*peer));
+                self.out.push(Output::Disconnect(*peer));
             }
         }
         if !findings.recovered.is_empty() || !findings.silent.is_empty() {
@@ -182,7 +182,7 @@ impl Membership {
             let Some(seq) = self.table.get(&peer).map(|it| it.announcement.seq) else { continue };
             match self.neighbours.review(&peer, seq, self.step_of(&peer), now.mono) {
                 Some(Silence::Suspect) => self.suspect(peer, now),
-                Some(Silence::DeadLink) => self.out.outputs.push(Output::Disconnect(peer)),
+                Some(Silence::DeadLink) => self.out.push(Output::Disconnect(peer)),
                 None => {}
             }
         }

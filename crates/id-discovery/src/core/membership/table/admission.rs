@@ -10,7 +10,7 @@ use id_proto::{
 };
 
 #[cfg(test)]
-use super::decode_cache::{decode, verify};
+use super::decode_cache::verify;
 use super::{
     EvictionPriority,
     budgets::{Budget, author_rate},
@@ -19,10 +19,11 @@ use super::{
     release::Release,
 };
 use crate::core::membership::{
-    Effect, Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
+    Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
     dials::verifier::VERIFY_AFTER,
     event::{Provenance, valid_for},
     liveness::challenges::Stage,
+    statement::Claim,
     sync::SMALL_TABLE,
 };
 
@@ -37,19 +38,19 @@ impl Membership {
         if !self.admits_in(tag, &from) {
             return self.out.stats.count_refusal(Refusal::Denied);
         }
-        let admitted = match decode(message) {
-            Ok(GossipMessage::Announce(it)) => {
+        let admitted = match Claim::decode(message) {
+            Ok(Claim::Announcement(it)) => {
                 // The message may have waited in a buffer while this node was paused.
                 let sent_at =
                     if self.stall.contains(&now.mono) { self.stall.start } else { now.mono };
                 self.admit_announcement(tag, it, Provenance::Gossip(from), now.mono - sent_at, now);
                 return;
             }
-            Ok(GossipMessage::Leave(it)) => return self.on_leave(tag, it, from, now),
-            Ok(GossipMessage::Suspect(it)) => self.admit_suspicion(tag, it, from, now),
-            Ok(GossipMessage::Retract(it)) => self.admit_retraction(tag, it, from, now),
-            Ok(_) => Err(Refusal::UnknownVersion),
-            Err(error) => Err(Refusal::from(&error)),
+            Ok(Claim::Leave(it)) => return self.on_leave(tag, it, from, now),
+            Ok(Claim::Suspicion(it)) => self.admit_suspicion(tag, it, from, now),
+            Ok(Claim::Retraction(it)) => self.admit_retraction(tag, it, from, now),
+            Ok(Claim::Recall(recall, it)) => self.admit_recall(tag, recall, it, from, now),
+            Err(refusal) => Err(refusal),
         };
         if let Err(refusal) = admitted {
             self.out.stats.count_refusal(refusal);
@@ -201,7 +202,7 @@ impl Membership {
         } else {
             self.refuse_unrecorded(Refusal::Denied)
         };
-        self.out.push(Effect::Judged(verdict));
+        self.out.push(Output::Judged(verdict));
     }
 
     /// Increments the counter of a refusal that has no author to record.
@@ -278,7 +279,7 @@ impl Membership {
         }
         match &old {
             Some(old) if !is_copy && self.neighbours.on_announced(old, &entry, now.mono) => {
-                self.out.outputs.push(Output::Disconnect(author))
+                self.out.push(Output::Disconnect(author))
             }
             Some(_) if is_first_in_topic => self.on_topic_progress(entry.tag(), now.mono),
             Some(_) => {}
@@ -292,7 +293,7 @@ impl Membership {
         }
         self.out.stats.believed += 1;
         if !is_copy {
-            self.out.push(Effect::Learned { entry, is_new: old.is_none() });
+            self.out.push(Output::Learned { entry, is_new: old.is_none() });
         }
         if old.is_none() { Verdict::New } else { Verdict::Newer }
     }
@@ -561,11 +562,6 @@ impl Membership {
         }
         self.out.stats.count_refusal(refusal);
     }
-}
-
-#[cfg(not(test))]
-fn decode(message: &[u8]) -> Result<GossipMessage, id_proto::DecodeError> {
-    GossipMessage::decode(message)
 }
 
 #[cfg(not(test))]

@@ -9,7 +9,7 @@ use id_proto::{NetworkTag, SignedLeave, iroh_base::PublicKey};
 
 use crate::core::{
     membership::{
-        Effect, Entry, Membership, Now, Removal, TagState, Topic, event::Provenance,
+        Entry, Membership, Now, Output, Removal, TagState, Topic, event::Provenance,
         liveness::challenges::Stage,
     },
     timings::HANDOVER,
@@ -62,7 +62,7 @@ impl Membership {
         let new = Entry { author: copy.author, ..new.after(&old) };
         let entry = Arc::new(self.resolve_tags(new, Some(&old), Provenance::Dialled, now));
         self.transition(&copy.node_id(), |this| this.store_entry(entry.clone()));
-        self.out.push(Effect::Learned { entry, is_new: false });
+        self.out.push(Output::Learned { entry, is_new: false });
     }
 
     /// Chooses each peer's entry again, after the order of the topics has changed.

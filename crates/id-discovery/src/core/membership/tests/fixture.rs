@@ -184,7 +184,7 @@ impl World {
     pub(super) fn handle(&mut self, event: Event<'_>) -> Vec<Effect> {
         self.node.out.outputs.retain(|it| !matches!(it, Output::Emit(_)));
         self.events.clear();
-        self.node.handle_buffered(event, self.now);
+        self.node.take(event.into(), self.now);
         let effects = self.take_effects();
         self.n_events += 1;
         if self.node.table_size() <= LARGE || self.n_events.is_multiple_of(LARGE) {
@@ -207,7 +207,7 @@ impl World {
         for output in self.node.take_outputs() {
             match output {
                 Output::Emit(event) => self.events.push(event),
-                output => effects.extend(output.into_effect()),
+                output => effects.extend(Effect::of(output)),
             }
         }
         effects

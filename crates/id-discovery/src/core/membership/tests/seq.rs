@@ -21,7 +21,7 @@ impl Seq {
     fn next_into(&mut self, now: Now, effects: &mut Vec<Effect>) -> u64 {
         let mut out = crate::core::membership::Outbox::default();
         let next = self.next(now, &mut out);
-        effects.extend(out.outputs.into_iter().filter_map(|it| it.into_effect()));
+        effects.extend(out.outputs.into_iter().filter_map(Effect::of));
         next
     }
 }

@@ -11,9 +11,9 @@ use rand::{SeedableRng, rngs::StdRng};
 use super::fixture::{Peer, World, millis, secs};
 use crate::core::{
     PeerEvent,
-    interface::{Output, TopicOutput},
+    interface::{Input, Output, TopicOutput},
     keyring::Restrictions,
-    membership::{Effect, Event, MembershipConfig, Refusal, SyncEnd, View},
+    membership::{Event, MembershipConfig, Refusal, SyncEnd, View},
     rotation::{Follow, Switch},
 };
 
@@ -59,9 +59,9 @@ impl Office {
 
     fn handle(&mut self, secret: &str, event: Event<'_>) {
         let World { node, now, .. } = &mut self.world;
-        node.take_in_topic(tag(secret), event, *now);
+        node.take_in_topic(tag(secret), event.into(), *now);
         self.switch.poll(node, &mut StdRng::seed_from_u64(0), *now);
-        node.handle_buffered(Event::Tick, *now);
+        node.take(Input::Tick, *now);
         node.check_invariants(*now);
         for output in node.take_outputs() {
             match output {
@@ -69,9 +69,9 @@ impl Office {
                 Output::In(tag, TopicOutput::Broadcast(bytes)) => {
                     self.broadcasts.push((tag, GossipMessage::decode(&bytes).unwrap()))
                 }
-                Output::Effect(Effect::Probe(addr)) => {
+                Output::Probe(addr) => {
                     let answer = Err(id_client::FailKind::Timeout);
-                    node.handle_buffered(Event::Probed { peer: addr.id, answer }, *now);
+                    node.take(Input::Probed { peer: addr.id, answer }, *now);
                 }
                 _ => {}
             }
