@@ -65,7 +65,7 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// as a warning (`preset_conflict`).
 #[derive(Debug, Clone, Default)]
 pub struct Hubs {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<HubsShared>>,
     /// Identifies the network whose hubs this handle reads and sets. `None` for the preset itself.
     lease: Option<Arc<Lease>>,
 }
@@ -87,7 +87,7 @@ pub enum Login {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct HubsShared {
     groups: Groups,
     /// The node on this machine, which is never dialled through a hub.
     local: Option<PublicKey>,
@@ -163,7 +163,7 @@ impl Hubs {
         routes
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, HubsShared> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

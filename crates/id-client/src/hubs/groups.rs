@@ -12,7 +12,7 @@ use id_proto::{
     iroh_base::PublicKey,
 };
 
-use super::{Hubs, State};
+use super::{Hubs, HubsShared};
 
 /// The key of the group that belongs to the preset itself, which has no lease.
 const PRESET: u64 = 0;
@@ -41,7 +41,7 @@ struct Group {
 #[derive(Debug)]
 pub(super) struct Lease {
     key: u64,
-    state: Weak<Mutex<State>>,
+    state: Weak<Mutex<HubsShared>>,
 }
 
 impl Hubs {

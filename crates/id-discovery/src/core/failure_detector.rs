@@ -93,7 +93,7 @@ pub(crate) struct FailureDetector {
     /// This node's setting.
     timeout: FailureTimeout,
     health: LocalHealth,
-    links: BTreeMap<PublicKey, Link>,
+    links: BTreeMap<PublicKey, WatchedLink>,
     polled_at: Duration,
     /// The length of a stall since the last poll.
     stalled_for: Duration,
@@ -173,7 +173,7 @@ impl FailureDetector {
         let learns = self.health.is_healthy(now);
         let mut findings = Findings::default();
         for (peer, counters, timeout) in samples {
-            let link = self.links.entry(peer).or_insert_with(|| Link::new(counters, now));
+            let link = self.links.entry(peer).or_insert_with(|| WatchedLink::new(counters, now));
             link.timeout = timeout;
             if link.update(counters, learns.then_some(elapsed), now) {
                 findings.recovered.push(peer);
@@ -206,7 +206,7 @@ impl FailureDetector {
     fn find_silent(&mut self, now: Duration, silent: &mut Vec<PublicKey>) -> bool {
         let slowdown = self.health.slowdown();
         let last_reply = self.links.values().map(|link| link.replied_at).max().unwrap_or_default();
-        let is_overdue = |link: &Link| {
+        let is_overdue = |link: &WatchedLink| {
             link.waiting_since.is_some_and(|since| now >= since + link.silence(slowdown, now))
         };
         let is_isolated = self.links.values().all(|link| link.is_silent || is_overdue(link));
@@ -228,12 +228,13 @@ impl FailureDetector {
         // An unanswered ping may be the first sign of loss or of this node's isolation.
         let is_calm = self.links.values().all(|link| link.waiting_since.is_none());
         let load = self.health.load();
-        let is_due =
-            |link: &Link| now >= link.next_ping(if is_calm { link.pace() } else { FAST }, load);
+        let is_due = |link: &WatchedLink| {
+            now >= link.next_ping(if is_calm { link.pace() } else { FAST }, load)
+        };
         let due = self.links.iter().filter(|(_, link)| is_due(link));
         let mut pings: Vec<_> = due.map(|(peer, _)| *peer).collect();
         if needs_witness {
-            let is_idle = |link: &Link| link.waiting_since.is_none() && !is_due(link);
+            let is_idle = |link: &WatchedLink| link.waiting_since.is_none() && !is_due(link);
             let mut idle: Vec<_> = self.links.iter().filter(|(_, link)| is_idle(link)).collect();
             idle.sort_by_key(|(_, link)| link.timeout);
             pings.extend(idle.into_iter().take(WITNESSES).map(|(peer, _)| *peer));
@@ -244,7 +245,7 @@ impl FailureDetector {
 
 /// The state of the link to one neighbour.
 #[derive(Debug)]
-struct Link {
+struct WatchedLink {
     timeout: FailureTimeout,
     counters: LinkCounters,
     heard_at: Duration,
@@ -260,7 +261,7 @@ struct Link {
     slowdown: f64,
 }
 
-impl Link {
+impl WatchedLink {
     /// Creates the state of a new neighbour, whose handshake counts as a response.
     fn new(counters: LinkCounters, now: Duration) -> Self {
         Self {

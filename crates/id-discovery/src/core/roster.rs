@@ -29,7 +29,7 @@ use id_proto::{
     roster::{BucketDigests, Digest, RecordAction, RecordHash, RosterId, SignedRecord, Summary},
 };
 
-use self::{admissions::RecentChanges, shelf::Shelf, state::State};
+use self::{admissions::RecentChanges, shelf::Shelf, state::Evaluation};
 pub(crate) use self::{
     changes::JoinRefusal, closure::Currency, leases::invitation_in, names::with_id,
     reserved::ReservedNames,
@@ -56,7 +56,7 @@ struct Inner {
     /// The length of all records, in bytes.
     size: usize,
     digest: Digest,
-    state: State,
+    state: Evaluation,
     shelf: Shelf,
     /// The range of Unix times in which no record has to be dropped or restored.
     stable: Range<u64>,
@@ -111,14 +111,14 @@ impl Roster {
         was_held: impl Fn(&RecordHash) -> bool,
         now: u64,
     ) -> Self {
-        let mut state = State::of(&origin, &records);
+        let mut state = Evaluation::of(&origin, &records);
         let mut shelve = |record: &SignedRecord, valid| {
             if was_held(&record.hash()) {
                 shelf.insert(record.clone(), valid, now);
             }
         };
         while retention::prune(&mut records, &origin, &state, now, &mut shelve) {
-            state = State::of(&origin, &records);
+            state = Evaluation::of(&origin, &records);
             // Another pass is needed only if an expired invitation has just lost its last user.
             if state.valid.contains(&now) {
                 break;

@@ -84,7 +84,7 @@ pub(crate) enum UpdateKind {
 
 #[derive(Debug, Default)]
 pub(crate) struct RosterLinks {
-    links: BTreeMap<PublicKey, Link>,
+    links: BTreeMap<PublicKey, RosterLink>,
     /// The summary and the number of records at the last change.
     own: Option<(Summary, u32)>,
     changed_at: Duration,
@@ -97,7 +97,7 @@ pub(crate) struct RosterLinks {
 }
 
 #[derive(Debug, Default)]
-struct Link {
+struct RosterLink {
     /// Whether the neighbour has sent an update.
     has_updates: bool,
     greeted_at: Option<Duration>,
@@ -126,7 +126,7 @@ struct Difference {
     updated_at: Duration,
 }
 
-impl Link {
+impl RosterLink {
     fn queue_update(&mut self, kind: UpdateKind, is_urgent: bool) {
         self.pending = self.pending.max(Some(kind));
         self.is_urgent |= is_urgent;
@@ -327,12 +327,12 @@ impl RosterLinks {
         Rate { burst: BATCH_BURST, gap }
     }
 
-    fn update_due(&self, link: &Link) -> Option<Duration> {
+    fn update_due(&self, link: &RosterLink) -> Option<Duration> {
         let batch_at = self.batches.next_in(self.batch_rate(), Duration::ZERO);
         link.pending.map(|_| if link.is_urgent { Duration::ZERO } else { batch_at })
     }
 
-    fn repair_due(&self, link: &Link) -> Option<Duration> {
+    fn repair_due(&self, link: &RosterLink) -> Option<Duration> {
         let (difference, (_, n_own)) = link.difference.as_ref().zip(self.own)?;
         // One pull usually removes the differences to all neighbours.
         let since = difference.since.max(self.repaired_at);
@@ -364,7 +364,7 @@ impl RosterLinks {
             queue.on_notice(peer, [theirs.summary, summary], now);
             self.repaired_at = now;
         }
-        let is_waiting = |it: &Link| it.pending.is_some() && !it.is_urgent;
+        let is_waiting = |it: &RosterLink| it.pending.is_some() && !it.is_urgent;
         let is_batch =
             self.links.values().any(is_waiting) && self.batches.take(self.batch_rate(), now);
         let mut updates = Vec::new();

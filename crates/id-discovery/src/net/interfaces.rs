@@ -148,7 +148,7 @@ const FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
 /// The interval for polling [`FILES`]. Origin: a guess; a poll takes microseconds.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-type State = [Option<(SystemTime, u64)>; FILES.len()];
+type FileStamps = [Option<(SystemTime, u64)>; FILES.len()];
 
 /// A watcher of the system's resolver configuration.
 ///
@@ -157,7 +157,7 @@ type State = [Option<(SystemTime, u64)>; FILES.len()];
 #[derive(Debug)]
 pub(crate) struct NameServers {
     looks: Interval,
-    state: State,
+    state: FileStamps,
 }
 
 impl NameServers {
@@ -183,7 +183,7 @@ impl NameServers {
 }
 
 /// Returns the modification time and length of each file, following links.
-fn state<P: AsRef<Path>>(files: &[P; FILES.len()]) -> State {
+fn state<P: AsRef<Path>>(files: &[P; FILES.len()]) -> FileStamps {
     files.each_ref().map(|file| {
         let metadata = fs::metadata(file).ok()?;
         Some((metadata.modified().ok()?, metadata.len()))

@@ -117,14 +117,14 @@ pub(crate) struct Callers {
     pub(crate) access: Access,
     pub(crate) busy: Counts<Busy>,
     started: Instant,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<Usage>>,
     handshakes: Handshakes,
     /// The permits of `Tags` requests to wait for sets.
     pub(crate) tag_waits: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
-struct State {
+struct Usage {
     n_open: usize,
     by_caller: BTreeMap<PublicKey, usize>,
     by_host: BTreeMap<Host, usize>,
@@ -149,7 +149,7 @@ pub(crate) struct ConnectionGuard {
 
 impl Callers {
     pub(crate) fn new(limits: Limits, access: Access, busy: Counts<Busy>) -> Self {
-        let state = State {
+        let state = Usage {
             n_open: 0,
             by_caller: BTreeMap::new(),
             by_host: BTreeMap::new(),
@@ -219,7 +219,7 @@ impl Callers {
         now.saturating_duration_since(self.started)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, Usage> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -20,7 +20,7 @@ use id_harness::{known_faults::KnownFaults, topology::Topology};
 use id_proto::PeerState;
 
 use self::{
-    checker::{Bounds, Broken, Verdict, check_with},
+    checker::{Bounds, Broken, Judgement, check_with},
     cluster::Cluster,
     history::{Fault, History, Layout, Rules, Step},
 };
@@ -28,12 +28,12 @@ use super::tests::report;
 use crate::core::PeerEvent;
 
 /// Checks the documented guarantees.
-fn check(history: &History) -> Verdict {
+fn check(history: &History) -> Judgement {
     check_with(history, Bounds::DOCUMENTED)
 }
 
 /// Returns the smallest variant of a history that still breaks the same guarantee.
-fn shrink(mut history: History, check: fn(&History) -> Verdict, broken: Broken) -> History {
+fn shrink(mut history: History, check: fn(&History) -> Judgement, broken: Broken) -> History {
     let fails = |it: &History| check(it).is_err_and(|(other, _)| other == broken);
     while let Some(smaller) = history.smaller().into_iter().find(fails) {
         history = smaller;
@@ -45,7 +45,7 @@ fn shrink(mut history: History, check: fn(&History) -> Verdict, broken: Broken) 
 /// seed and its history fails, that history is shrunk.
 fn check_sweep(
     sweep: &str,
-    check: fn(&History) -> Verdict,
+    check: fn(&History) -> Judgement,
     seeds: Range<u64>,
     history_of: impl Fn(u64) -> History,
 ) {

@@ -40,11 +40,11 @@ pub(super) const MAX_BATCH: usize = 20;
 pub(super) struct Uplink {
     pub(super) hub: Hub,
     queue: mpsc::Sender<Bytes>,
-    state: Arc<State>,
+    state: Arc<UplinkShared>,
 }
 
 #[derive(Default)]
-struct State {
+struct UplinkShared {
     link: Mutex<Link>,
     /// The token of the last login.
     token: Mutex<String>,
@@ -54,7 +54,7 @@ struct State {
 
 struct Task {
     hub: Hub,
-    state: Arc<State>,
+    state: Arc<UplinkShared>,
     shared: Arc<Shared>,
     /// The time until which the task sleeps, measured from `Shared::epoch`.
     sleep_deadline: Mutex<Duration>,
@@ -80,7 +80,7 @@ enum Failure {
 
 impl Uplink {
     pub(super) fn spawn(hub: Hub, shared: Arc<Shared>, runtime: &Handle) -> Self {
-        let ((queue, frames), state) = (mpsc::channel(MAX_QUEUED), Arc::<State>::default());
+        let ((queue, frames), state) = (mpsc::channel(MAX_QUEUED), Arc::<UplinkShared>::default());
         let (sleep_deadline, ping) = Default::default();
         runtime.spawn(Task { hub, state: state.clone(), shared, sleep_deadline, ping }.run(frames));
         Self { hub, queue, state }

@@ -50,7 +50,7 @@ const MAX_RESTART_DELAY: Duration = Duration::from_secs(5 * 60);
 
 /// The state of the connection to the DHT.
 #[derive(Debug, Clone, Default)]
-pub(super) enum State {
+pub(super) enum DhtConnection {
     #[default]
     Connecting,
     Down(String),
@@ -61,7 +61,7 @@ pub(super) enum State {
 pub(super) struct Connector {
     pub(super) bootstrap: DhtBootstrap,
     pub(super) bind: Ipv4Addr,
-    pub(super) state: watch::Sender<State>,
+    pub(super) state: watch::Sender<DhtConnection>,
     /// Notified when earlier writes may have been lost.
     pub(super) resets: watch::Sender<()>,
 }
@@ -89,14 +89,14 @@ impl Connector {
             let client = match Client::start(&addrs, self.bind, line) {
                 Ok(client) => Arc::new(client),
                 Err(error) => {
-                    self.state.send_replace(State::Down(error.to_string()));
+                    self.state.send_replace(DhtConnection::Down(error.to_string()));
                     sleep(PING_INTERVAL).await;
                     continue;
                 }
             };
             debug!(?line, after = ?end, "started a DHT client");
-            let before = self.state.send_replace(State::Up(client.clone()));
-            if end != End::Expired || matches!(before, State::Down(_)) {
+            let before = self.state.send_replace(DhtConnection::Up(client.clone()));
+            if end != End::Expired || matches!(before, DhtConnection::Down(_)) {
                 self.resets.send_replace(());
             }
             drop(before);
@@ -109,7 +109,8 @@ impl Connector {
                 delay = Duration::ZERO;
             }
             if matches!(end, End::Unanswered | End::Panicked) {
-                self.state.send_replace(State::Down("the DHT client is restarting".to_owned()));
+                self.state
+                    .send_replace(DhtConnection::Down("the DHT client is restarting".to_owned()));
                 client.cancel_queries();
                 drop(client);
                 sleep(delay).await;
@@ -144,7 +145,7 @@ impl Connector {
                 return (addrs, round_trip, attempt > 0);
             }
             let why = resolved.err().unwrap_or_else(|| "no DHT node responded".to_owned());
-            self.state.send_replace(State::Down(why));
+            self.state.send_replace(DhtConnection::Down(why));
             attempt += 1;
             sleep_until(next).await;
         }

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     Item, PublishError, Storage,
     client::{Client, Queue},
-    connector::{Connector, State},
+    connector::{Connector, DhtConnection},
     line::Line,
     record::{InfoHash, Slot},
     search::Event,
@@ -31,7 +31,7 @@ use crate::{
 /// A handle to the DHT. Dropping the last clone stops the client.
 #[derive(Debug, Clone)]
 pub(crate) struct Dht {
-    state: watch::Sender<State>,
+    state: watch::Sender<DhtConnection>,
     resets: watch::Sender<()>,
     counts: Counts<DhtOutcome>,
     _connector: Arc<AbortOnDropHandle<()>>,
@@ -55,9 +55,9 @@ impl Dht {
     pub(super) fn client(&self) -> impl Future<Output = Result<Arc<Client>, String>> + use<> {
         let mut state = self.state.subscribe();
         async move {
-            match state.wait_for(|it| !matches!(it, State::Connecting)).await.as_deref() {
-                Ok(State::Up(client)) => Ok(client.clone()),
-                Ok(State::Down(why)) => Err(why.clone()),
+            match state.wait_for(|it| !matches!(it, DhtConnection::Connecting)).await.as_deref() {
+                Ok(DhtConnection::Up(client)) => Ok(client.clone()),
+                Ok(DhtConnection::Down(why)) => Err(why.clone()),
                 _ => Err("the DHT client has stopped".to_owned()),
             }
         }
@@ -66,8 +66,8 @@ impl Dht {
     /// Returns the client, if one is running.
     pub(super) fn existing_client(&self) -> Option<Arc<Client>> {
         match &*self.state.borrow() {
-            State::Up(client) => Some(client.clone()),
-            State::Connecting | State::Down(_) => None,
+            DhtConnection::Up(client) => Some(client.clone()),
+            DhtConnection::Connecting | DhtConnection::Down(_) => None,
         }
     }
 

@@ -19,7 +19,7 @@ use crate::core::roster::Roster;
 
 /// The treatment of a received keyring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum Treatment {
     Adopt,
     Rival,
     Ignore,
@@ -153,9 +153,9 @@ impl Secrets {
 
     fn consider(&mut self, keyring: SignedKeyring) {
         match self.judge(&keyring) {
-            Verdict::Adopt => self.set(keyring),
-            Verdict::Rival if !self.rivals.contains(&keyring) => self.rivals.push(keyring),
-            Verdict::Rival | Verdict::Ignore => {}
+            Treatment::Adopt => self.set(keyring),
+            Treatment::Rival if !self.rivals.contains(&keyring) => self.rivals.push(keyring),
+            Treatment::Rival | Treatment::Ignore => {}
         }
     }
 
@@ -163,30 +163,30 @@ impl Secrets {
     pub(super) fn review_rivals(&mut self) {
         std::mem::take(&mut self.rivals).into_iter().for_each(|rival| self.consider(rival));
         let mut rivals = std::mem::take(&mut self.rivals);
-        rivals.retain(|rival| self.judge(rival) == Verdict::Rival);
+        rivals.retain(|rival| self.judge(rival) == Treatment::Rival);
         rivals.sort_by(|one, other| age(other).cmp(&age(one)));
         rivals.truncate(MAX_SYNC_KEYRINGS - 1);
         self.rivals = rivals;
     }
 
-    fn judge(&self, new: &SignedKeyring) -> Verdict {
+    fn judge(&self, new: &SignedKeyring) -> Treatment {
         match (&self.keyring, &self.roster) {
-            (own, _) if !self.is_valid(new) || own.as_ref() == Some(new) => Verdict::Ignore,
+            (own, _) if !self.is_valid(new) || own.as_ref() == Some(new) => Treatment::Ignore,
             (Some(own), Some(roster)) => judge_by_roster(new, own, roster),
             (Some(own), None) => judge_by_lists(new, own),
-            (None, Some(_)) => Verdict::Adopt,
-            (None, None) if has(new, &self.wanted().used.invitation().secret) => Verdict::Adopt,
-            (None, None) => Verdict::Ignore,
+            (None, Some(_)) => Treatment::Adopt,
+            (None, None) if has(new, &self.wanted().used.invitation().secret) => Treatment::Adopt,
+            (None, None) => Treatment::Ignore,
         }
     }
 }
 
 /// Prefers a keyring by a current operator, and then one that knows all removals.
-fn judge_by_roster(new: &SignedKeyring, own: &SignedKeyring, roster: &Roster) -> Verdict {
+fn judge_by_roster(new: &SignedKeyring, own: &SignedKeyring, roster: &Roster) -> Treatment {
     let rank = |it: &Keyring| (roster.may_sign(&it.operator), it.excluded == *roster.exclusions());
     match rank(new).cmp(&rank(own)) {
-        std::cmp::Ordering::Greater => Verdict::Adopt,
-        std::cmp::Ordering::Less => Verdict::Ignore,
+        std::cmp::Ordering::Greater => Treatment::Adopt,
+        std::cmp::Ordering::Less => Treatment::Ignore,
         std::cmp::Ordering::Equal => judge_by_age(new, own),
     }
 }
@@ -194,9 +194,9 @@ fn judge_by_roster(new: &SignedKeyring, own: &SignedKeyring, roster: &Roster) ->
 /// Compares keyrings in a network without a roster. A keyring that lacks one of our exclusions is
 /// never adopted. A keyring from another signer must also contain our secret in use or another
 /// uncompromised one, because an excluded node may hold a trusted operator key too.
-fn judge_by_lists(new: &SignedKeyring, own: &SignedKeyring) -> Verdict {
+fn judge_by_lists(new: &SignedKeyring, own: &SignedKeyring) -> Treatment {
     let Some(shared) = own.secrets.iter().rposition(|it| has(new, &it.secret)) else {
-        return Verdict::Ignore;
+        return Treatment::Ignore;
     };
     let descends = new.operator == own.operator
         || shared >= own.n_stolen
@@ -204,16 +204,16 @@ fn judge_by_lists(new: &SignedKeyring, own: &SignedKeyring) -> Verdict {
     let gains = !new.excluded.is_subset(&own.excluded);
     let loses = !own.excluded.is_subset(&new.excluded);
     let verdict = match (gains, loses) {
-        (true, true) => Verdict::Rival,
-        (true, false) => Verdict::Adopt,
-        (false, true) => Verdict::Ignore,
+        (true, true) => Treatment::Rival,
+        (true, false) => Treatment::Adopt,
+        (false, true) => Treatment::Ignore,
         (false, false) => judge_by_age(new, own),
     };
-    if verdict == Verdict::Adopt && !descends { Verdict::Rival } else { verdict }
+    if verdict == Treatment::Adopt && !descends { Treatment::Rival } else { verdict }
 }
 
 /// Prefers the newer keyring, unless it accepts a secret that the older one has removed.
-fn judge_by_age(new: &SignedKeyring, own: &SignedKeyring) -> Verdict {
+fn judge_by_age(new: &SignedKeyring, own: &SignedKeyring) -> Treatment {
     let is_newer = age(new) > age(own);
     let (newer, older) = if is_newer { (new, own) } else { (own, new) };
     let is_removed = |secret: &str| {
@@ -221,9 +221,9 @@ fn judge_by_age(new: &SignedKeyring, own: &SignedKeyring) -> Verdict {
     };
     let mut live = newer.secrets.iter().filter(|it| it.state != SecretState::Removed);
     match (live.any(|it| is_removed(&it.secret)), is_newer) {
-        (true, _) => Verdict::Rival,
-        (false, true) => Verdict::Adopt,
-        (false, false) => Verdict::Ignore,
+        (true, _) => Treatment::Rival,
+        (false, true) => Treatment::Adopt,
+        (false, false) => Treatment::Ignore,
     }
 }
 

@@ -14,7 +14,7 @@ use id_proto::{
 
 use super::{
     Records, Roster, retention, size_of_all,
-    state::{State, overlap},
+    state::{Evaluation, overlap},
 };
 
 impl Roster {
@@ -38,7 +38,7 @@ impl Roster {
     }
 }
 
-impl State {
+impl Evaluation {
     fn append_invitation(&mut self, record: &SignedRecord) -> Option<()> {
         let RecordAction::Invite { key, name, .. } = &record.action else { return None };
         let is_name_free = name.as_ref().is_none_or(|it| self.names.owner(it).is_none());
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// Adds the author of a join as a new member. An invitation's record no longer expires once it
-    /// has a user, but [`State::valid`] still reflects that expiry until the next full evaluation.
+    /// has a user, but [`Evaluation::valid`] still reflects that expiry until the next full evaluation.
     fn append_member(&mut self, record: &SignedRecord) -> Option<()> {
         let RecordAction::Join { voucher, .. } = &record.action else { return None };
         let (node, key) = (record.author, voucher.invitation());

@@ -7,7 +7,7 @@ use id_proto::{
     roster::{RecordAction, SignedRecord},
 };
 
-use super::{Invite, InviteState, Roster, state::State};
+use super::{Invite, InviteState, Roster, state::Evaluation};
 
 /// The warning that an invitation in use will expire is shown during the last quarter of its
 /// validity, and for at most this many seconds. Origin: it covers a holiday of two weeks.
@@ -62,7 +62,7 @@ impl Roster {
     /// Returns the join records of `node` for reusable invitations, the newest first, followed by
     /// its shelved ones.
     pub(crate) fn leases_of(&self, node: &PublicKey) -> Vec<&SignedRecord> {
-        let State { reusable, leases, .. } = &self.0.state;
+        let Evaluation { reusable, leases, .. } = &self.0.state;
         let mut held: Vec<_> =
             reusable.iter().filter_map(|key| leases.get(&(*node, *key))).collect();
         // Keys compare in constant time, which is slow.

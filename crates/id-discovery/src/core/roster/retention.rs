@@ -12,7 +12,7 @@ use id_proto::{
     roster::{RecordAction, RecordHash, SignedRecord},
 };
 
-use super::{Origin, Records, size_of_all, state::State};
+use super::{Origin, Records, size_of_all, state::Evaluation};
 
 /// Records expire at multiples of this many seconds, so that nodes whose clocks differ rarely hold
 /// different records. Origin: it is twelve times the tolerated clock skew.
@@ -22,7 +22,7 @@ const EXPIRY_STEP: u64 = 3600;
 const KEEP_EXPIRED_INVITATION_SECS: u64 = 7 * 24 * 3600;
 
 /// Returns the Unix time at which `record` is dropped, if any.
-pub(super) fn expiry(record: &SignedRecord, state: &State) -> Option<u64> {
+pub(super) fn expiry(record: &SignedRecord, state: &Evaluation) -> Option<u64> {
     let end = match &record.action {
         RecordAction::Join { voucher, .. } => {
             let lease = state.invitations.get(&voucher.invitation())?.lease_secs?;
@@ -42,7 +42,7 @@ pub(super) fn expiry(record: &SignedRecord, state: &State) -> Option<u64> {
 
 /// Returns the range of Unix times in which the roster keeps `record`, or `None` if the record does
 /// not expire.
-pub(super) fn validity(record: &SignedRecord, state: &State) -> Option<Range<u64>> {
+pub(super) fn validity(record: &SignedRecord, state: &Evaluation) -> Option<Range<u64>> {
     let start = match record.action {
         RecordAction::Join { .. } => record.time.saturating_sub(MAX_CLOCK_SKEW.as_secs()),
         _ => 0,
@@ -56,7 +56,7 @@ pub(super) fn validity(record: &SignedRecord, state: &State) -> Option<Range<u64
 pub(super) fn prune(
     records: &mut Records,
     origin: &Origin,
-    state: &State,
+    state: &Evaluation,
     now: u64,
     mut on_untimely: impl FnMut(&SignedRecord, Range<u64>),
 ) -> bool {
@@ -82,7 +82,7 @@ pub(super) fn prune(
 
 /// Returns the newest join of each node with each known invitation. Two joins are enough to prove
 /// that a single-use invitation was reused.
-fn current_joins(records: &Records, state: &State, now: u64) -> BTreeSet<RecordHash> {
+fn current_joins(records: &Records, state: &Evaluation, now: u64) -> BTreeSet<RecordHash> {
     let mut newest: BTreeMap<(PublicKey, PublicKey), (u64, RecordHash)> = BTreeMap::new();
     for record in records.values() {
         let RecordAction::Join { voucher, .. } = &record.action else { continue };
@@ -101,7 +101,7 @@ fn current_joins(records: &Records, state: &State, now: u64) -> BTreeSet<RecordH
 }
 
 /// Returns whether a record admits, appoints and revokes nothing.
-pub(super) fn is_void(record: &SignedRecord, state: &State) -> bool {
+pub(super) fn is_void(record: &SignedRecord, state: &Evaluation) -> bool {
     match record.action {
         RecordAction::Found { .. } => false,
         RecordAction::Join { .. } => !state.members.contains_key(&record.author),
@@ -112,7 +112,7 @@ pub(super) fn is_void(record: &SignedRecord, state: &State) -> bool {
 /// Keeps the most important records that fit into `max_len` bytes. An operator's flood of records
 /// cannot displace those of a more senior operator, and joins by reusable invitations cannot
 /// displace any operator's valid records.
-pub(super) fn truncate(records: &mut Records, state: &State, max_len: usize) {
+pub(super) fn truncate(records: &mut Records, state: &Evaluation, max_len: usize) {
     if size_of_all(records) <= max_len {
         return;
     }

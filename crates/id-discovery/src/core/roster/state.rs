@@ -159,7 +159,7 @@ impl Invite {
 /// The members, invitations and revocations that follow from a set of records. They do not depend
 /// on the current time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct State {
+pub(super) struct Evaluation {
     pub(super) authority: Authority,
     pub(super) members: BTreeMap<PublicKey, Member>,
     pub(super) former: BTreeMap<PublicKey, Former>,
@@ -195,7 +195,7 @@ pub(super) struct State {
     pub(super) valid: Range<u64>,
 }
 
-impl State {
+impl Evaluation {
     pub(super) fn of(origin: &Origin, records: &Records) -> Self {
         let mut state = Self {
             authority: Authority::of(origin.founder, records),

@@ -63,7 +63,7 @@ pub(super) enum Broken {
     Traffic,
 }
 
-pub(super) type Verdict = Result<(), (Broken, String)>;
+pub(super) type Judgement = Result<(), (Broken, String)>;
 
 /// What one host (the observer) has reported about another (the subject), and their true
 /// connectivity.
@@ -97,12 +97,12 @@ struct Checker<'a> {
 }
 
 /// Runs a history, and returns the first broken guarantee.
-pub(super) fn check_with(history: &History, bounds: Bounds) -> Verdict {
+pub(super) fn check_with(history: &History, bounds: Bounds) -> Judgement {
     Checker::new(history, bounds).verdict()
 }
 
 /// Checks a history by the documented bounds, and also returns the history's totals for the scorecard.
-pub(super) fn score(history: &History) -> (Totals, Verdict) {
+pub(super) fn score(history: &History) -> (Totals, Judgement) {
     let mut checker = Checker::new(history, Bounds::DOCUMENTED);
     checker.score = Some(totals::Score::default());
     let verdict = checker.verdict();
@@ -128,7 +128,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn verdict(&mut self) -> Verdict {
+    fn verdict(&mut self) -> Judgement {
         self.run().map_err(|(broken, what)| (broken, format!("at {:?}, {what}", self.now())))?;
         self.refusals.verdict.clone()
     }
@@ -137,7 +137,7 @@ impl<'a> Checker<'a> {
         self.cluster.network.now
     }
 
-    fn run(&mut self) -> Verdict {
+    fn run(&mut self) -> Judgement {
         let end = self.cluster.history.end();
         self.run_until(end + RECOVERY)?;
         let was_isolated = self.longest_isolation.iter().any(|it| *it >= LONG_ISOLATION);
@@ -163,7 +163,7 @@ impl<'a> Checker<'a> {
         })
     }
 
-    fn run_until(&mut self, end: Duration) -> Verdict {
+    fn run_until(&mut self, end: Duration) -> Judgement {
         while self.now() < end {
             if self.cluster.tick() {
                 self.update_truth();
@@ -289,7 +289,7 @@ impl<'a> Checker<'a> {
         })
     }
 
-    fn check_events(&mut self, id: Id) -> Verdict {
+    fn check_events(&mut self, id: Id) -> Judgement {
         let (now, mut reachable) = (self.now(), None);
         let events = std::mem::take(&mut self.cluster.hosts[id].running().events);
         for (kind, peer) in events.iter().filter_map(kind_of) {
@@ -318,7 +318,7 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    fn check_replay(&mut self, id: Id) -> Verdict {
+    fn check_replay(&mut self, id: Id) -> Judgement {
         let view = self.cluster.hosts[id].view().expect("the host runs");
         if self.checked_views[id].replace(view.clone()).is_some_and(|old| Arc::ptr_eq(&old, view)) {
             return Ok(());
@@ -339,7 +339,7 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    fn check_dead(&self, dead: Id) -> Verdict {
+    fn check_dead(&self, dead: Id) -> Judgement {
         let Some(died_at) = self.died_at[dead] else { return Ok(()) };
         let is_strict = self.bounds.is_strict;
         let steps = self.cluster.history.steps.iter();
@@ -372,7 +372,7 @@ impl<'a> Checker<'a> {
         })
     }
 
-    fn check_lists(&self) -> Verdict {
+    fn check_lists(&self) -> Judgement {
         for (id, row) in self.pairs.iter().enumerate() {
             let reachable = self.reachable(id);
             for (of, pair) in row.iter().enumerate().filter(|(of, _)| *of != id) {
@@ -392,6 +392,6 @@ impl<'a> Checker<'a> {
     }
 }
 
-fn require(holds: bool, broken: Broken, what: impl FnOnce() -> String) -> Verdict {
+fn require(holds: bool, broken: Broken, what: impl FnOnce() -> String) -> Judgement {
     if holds { Ok(()) } else { Err((broken, what())) }
 }

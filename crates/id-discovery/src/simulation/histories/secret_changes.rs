@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{
     check_sweep,
-    checker::{Bounds, Verdict, check_with},
+    checker::{Bounds, Judgement, check_with},
     cluster::Cluster,
     history::{Fault, History, Layout, OPERATOR, Rules, Step},
     host::Host,
@@ -47,7 +47,7 @@ fn stop_during_handover(seed: u64) -> History {
 
 /// Checks what the changes of the secret cost. A host can be so starved that it is reported as lost
 /// anyway, so a history counts only if it passes without those changes.
-fn check_change(history: &History) -> Verdict {
+fn check_change(history: &History) -> Judgement {
     check_with(history, Bounds::STRICT).or_else(|failure| {
         let mut control = history.clone();
         // `UseSecret` has no effect if no secret was added, and keeps the length of the history.

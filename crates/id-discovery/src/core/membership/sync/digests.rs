@@ -103,13 +103,13 @@ pub(in crate::core::membership) struct Digests {
     pub(in crate::core::membership) coverage: Coverage,
     /// Former values of `own`, and when each was replaced.
     recent: VecDeque<(TableDigest, Duration)>,
-    links: BTreeMap<PublicKey, Link>,
+    links: BTreeMap<PublicKey, Comparison>,
     /// The start of the last sync.
     synced_at: Duration,
 }
 
 #[derive(Debug, Default)]
-struct Link {
+struct Comparison {
     sent: Option<(TableStatus, Duration)>,
     theirs: Option<TableDigest>,
     is_recovering: bool,
@@ -253,7 +253,7 @@ impl Digests {
     /// Returns the size of each neighbour's table that is whole, and that this node has read or
     /// holds already.
     pub(in crate::core::membership) fn whole_tables(&self) -> impl Iterator<Item = usize> {
-        let is_whole = |link: &&Link| {
+        let is_whole = |link: &&Comparison| {
             link.coverage == Some(Coverage::Whole)
                 && (link.was_read || link.theirs == Some(self.own))
         };

@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Broken, Checker, RECOVERY, Verdict, require};
+use super::{Broken, Checker, Judgement, RECOVERY, require};
 use crate::{core::View, simulation::Id};
 
 /// A script on one host, which outlives the restarts of its node.
@@ -26,7 +26,7 @@ impl Reader {
 }
 
 impl Checker<'_> {
-    pub(super) fn check_answers(&mut self, id: Id) -> Verdict {
+    pub(super) fn check_answers(&mut self, id: Id) -> Judgement {
         let host = &self.cluster.hosts[id];
         let whole = host.view().expect("the host runs").clone();
         if self.readers[id]
@@ -72,7 +72,7 @@ impl Checker<'_> {
 
     /// Checks that no host is still joining. A host that never reported its list as complete would
     /// satisfy the invariant trivially.
-    pub(super) fn check_none_is_joining(&self) -> Verdict {
+    pub(super) fn check_none_is_joining(&self) -> Judgement {
         self.cluster.hosts.iter().try_for_each(|host| {
             let doubt = host.view().and_then(|_| host.listing(self.now()).doubt());
             let joining = doubt.filter(|it| it.is_joining());

@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use id_proto::{NetworkTag, iroh_base::PublicKey};
 
-use super::{Broken, Checker, Verdict};
+use super::{Broken, Checker, Judgement};
 use crate::{core::View, simulation::Id};
 
 /// The two bounds of docs/reference/states.md, each with two ticks for reading the view.
@@ -29,7 +29,7 @@ pub(super) struct Refusals {
     /// When a host was last in the topics of several secrets.
     changing_at: Duration,
     /// The first refusal that has lasted too long. The history goes on, so that it can be scored.
-    pub(super) verdict: Verdict,
+    pub(super) verdict: Judgement,
 }
 
 /// The state of one host's readers.
