@@ -9,6 +9,7 @@ mod append;
 mod authority;
 mod changes;
 mod closure;
+mod join_refusal;
 mod leases;
 mod names;
 mod reserved;
@@ -30,15 +31,15 @@ use id_proto::{
 };
 
 use self::{admissions::RecentChanges, shelf::Shelf, state::Evaluation};
-pub(crate) use self::{
-    changes::JoinRefusal, closure::Currency, leases::invitation_in, names::with_id,
-    reserved::ReservedNames,
-};
 pub use self::{
     changes::RosterRefusal,
     leases::Expiring,
     names::name_key,
     state::{Former, Invite, InviteState, Member, Removal},
+};
+pub(crate) use self::{
+    closure::Currency, join_refusal::JoinRefusal, leases::invitation_in, names::with_id,
+    reserved::ReservedNames,
 };
 
 /// The records of a roster by hash.

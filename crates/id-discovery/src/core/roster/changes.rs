@@ -8,7 +8,7 @@ use id_proto::{
     roster::{Admission, RecordAction, RosterChange, SignedRecord},
 };
 
-use super::{Currency, Invite, InviteState, Roster, name_key, retention};
+use super::{Currency, Invite, InviteState, JoinRefusal, Roster, name_key, retention};
 
 /// The roster size in bytes above which only removals are added. Origin: the remaining quarter of
 /// the maximum size holds 30,000 revocations.
@@ -52,25 +52,6 @@ pub enum RosterRefusal {
     TooManyOperators,
     #[error("the roster is full: only revocations are accepted")]
     Full,
-}
-
-/// The reason why a join is refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum JoinRefusal {
-    #[error("unknown invitation")]
-    Unknown,
-    #[error("the invitation was already used")]
-    Used,
-    #[error("the invitation has expired")]
-    Expired,
-    #[error("the invitation was revoked")]
-    Revoked,
-    #[error("the clocks of the two machines differ too much")]
-    Clock,
-    #[error("the roster is full")]
-    Full,
-    #[error("this machine's name is reserved for another: join with another name")]
-    NameTaken,
 }
 
 impl Roster {

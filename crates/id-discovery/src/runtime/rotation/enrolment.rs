@@ -291,7 +291,7 @@ pub(super) async fn redeem(
             match session.join_roster(&sign()?).await {
                 Err(error)
                     if has_own_name
-                        && error.message.contains(&JoinRefusal::NameTaken.to_string()) =>
+                        && JoinRefusal::decode(&error) == Some(JoinRefusal::NameTaken) =>
                 {
                     is_name_taken.store(true, Ordering::Relaxed);
                 }
@@ -398,10 +398,7 @@ pub fn import(
 
 fn failure(error: AskError) -> EnrolError {
     match error.kind {
-        // Released versions have no error code for a wrong clock, so match the message.
-        FailKind::NotMember if error.message.contains(&JoinRefusal::Clock.to_string()) => {
-            EnrolError::Clock
-        }
+        _ if JoinRefusal::decode(&error) == Some(JoinRefusal::Clock) => EnrolError::Clock,
         FailKind::NotMember => EnrolError::Refused(error.message),
         FailKind::Refused => EnrolError::Denied,
         FailKind::Timeout => EnrolError::Unreachable(search::NO_RESPONSE.to_owned()),

@@ -120,7 +120,8 @@ impl SyncDriver {
     /// Records the end of a request, after its response was merged.
     pub(super) fn on_outcome(&mut self, outcome: Outcome, has_changed: bool) {
         let (Outcome { job, result, is_legacy }, now) = (outcome, self.parts.now().mono);
-        let is_refusal = result.as_ref().is_err_and(is_permanent_refusal);
+        let refusal = result.as_ref().err().and_then(JoinRefusal::decode);
+        let is_refusal = refusal.is_some_and(JoinRefusal::is_permanent);
         if job.kind == SyncKind::Pull && (is_refusal || result.is_ok()) {
             self.parts.handle.lock().note_response(job.peer.id, is_refusal, self.parts.unix());
         }
@@ -197,14 +198,6 @@ impl JoinRecords {
         }
         last
     }
-}
-
-/// Returns whether a sponsor has permanently refused an invitation. Refusals have no error codes of
-/// their own, so this matches the message.
-fn is_permanent_refusal(error: &AskError) -> bool {
-    let refusals = [JoinRefusal::Used, JoinRefusal::Expired, JoinRefusal::Revoked];
-    error.kind == FailKind::NotMember
-        && refusals.iter().any(|it| error.message.contains(&it.to_string()))
 }
 
 /// Makes a `Sync` request. `fallback` has the networks and the version for a `Keyring` request, in
