@@ -297,7 +297,7 @@ impl Discovery {
     /// the public network only if they have responded to this node.
     pub fn gone(&self) -> impl Iterator<Item = Peer> + use<> {
         let now = self.0.host().clock.now();
-        self.view().gone().into_iter().map(move |peer| peer.shown(now))
+        self.view().gone().map(|peer| peer.shown(now)).collect::<Vec<_>>().into_iter()
     }
 
     /// Removes a peer from [`Discovery::gone`] and returns whether it was listed. The peer can still

@@ -22,7 +22,7 @@ use crate::{
         self,
         dht::record::{Records, Slot, SlotId, SlotKind},
     },
-    core::membership::{Entry, Moment},
+    core::membership::{Entry, Moment, SavedState},
     rpc::{Responder, Service, synthetic},
     store::data_dir::{self, KeptKeyring, files, keyring, known},
 };
@@ -92,14 +92,23 @@ pub fn remembered_peers_file(peers: &[SignedAnnouncement]) -> Vec<u8> {
 }
 
 /// Decodes the `known` file into each peer, its state and the Unix time at which that state began.
-/// Returns `None` if the file is corrupt.
+/// An unverified peer has the state `Suspected`. Returns `None` if the file is corrupt.
 pub fn known_peers(file: &[u8]) -> Option<Vec<(SignedAnnouncement, PeerState, Duration)>> {
-    known::decode(file)
+    let state = |state| match state {
+        SavedState::Present => PeerState::Here,
+        SavedState::Unverified => PeerState::Suspected,
+        SavedState::Gone(state) => state,
+    };
+    Some(known::decode(file)?.into_iter().map(|it| (it.0, state(it.1), it.2)).collect())
 }
 
 /// Encodes the `known` file.
 pub fn known_peers_file(peers: &[(SignedAnnouncement, PeerState, Duration)]) -> Vec<u8> {
-    known::encode(peers.iter().map(|(peer, state, since)| (peer, *state, *since)))
+    let state = |state| match state {
+        PeerState::Suspected => SavedState::Unverified,
+        state => SavedState::from(state),
+    };
+    known::encode(peers.iter().map(|it| (&it.0, state(it.1), it.2)))
 }
 
 /// Decodes the `keyring` file. Returns `None` if it is corrupt.

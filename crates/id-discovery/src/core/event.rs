@@ -40,25 +40,6 @@ pub enum PeerEvent {
 }
 
 impl PeerEvent {
-    /// Returns the events that turn `before` into the present peer `after`.
-    pub(crate) fn between(before: Option<&Peer>, after: Peer, was_lost: bool) -> Vec<Self> {
-        let is_suspect = after.state == PeerState::Suspected;
-        let Some(before) = before else {
-            let here = Peer::new(after.entry.clone());
-            let arrival = if was_lost { Self::Back(here) } else { Self::Up(here) };
-            return [arrival]
-                .into_iter()
-                .chain(is_suspect.then_some(Self::Suspect(after)))
-                .collect();
-        };
-        match (before.state == after.state, is_suspect) {
-            (true, _) if before.entry.looks_like(&after.entry) => Vec::new(),
-            (true, _) => vec![Self::Changed(after)],
-            (false, true) => vec![Self::Suspect(after)],
-            (false, false) => vec![Self::Back(after)],
-        }
-    }
-
     /// Returns the peer that the event is about.
     pub(crate) fn subject(&self) -> Option<&Peer> {
         match self {

@@ -39,6 +39,7 @@ mod facade;
 mod liveness;
 mod neighbours;
 mod outbox;
+mod peers;
 mod restart;
 mod statement;
 mod sync;
@@ -49,6 +50,7 @@ mod tests;
 mod topics;
 mod topology;
 pub(crate) mod view;
+mod wiring;
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
@@ -67,7 +69,7 @@ pub use self::{
     event::{Moment, Now, RemovalReason, SyncEnd, Verdict},
     outbox::{News, Stats},
     table::{Entry, Share, refusals::Refusal},
-    view::{Introducer, View, presence::stated},
+    view::{Introducer, View, peers::stated},
 };
 pub(crate) use self::{
     announce::seq::floor_without_record,
@@ -75,6 +77,7 @@ pub(crate) use self::{
     dials::DialReason,
     event::ProbeResult,
     neighbours::FEW_NEIGHBOURS,
+    peers::{SavedPeer, SavedState},
     sync::digests::TableStatus,
     table::ById,
     tags::{TagRequest, TagState},
@@ -84,25 +87,21 @@ use self::{
     announce::{Announcer, Audience, jitter},
     dials::{Dials, configured::ConfiguredPeers, verifier::Verifier},
     event::Removal,
-    liveness::{
-        challenges::Challenges,
-        healer::{PartitionHealer, RetryPriority},
-        suspicions::Suspicions,
-    },
+    liveness::{challenges::Challenges, suspicions::Suspicions},
     neighbours::Neighbours,
     outbox::Outbox,
+    peers::{Peers, RetryPriority},
     restart::Restart,
     sync::{Syncs, audits::Audits},
     table::{
         Table,
         budgets::{Budget, Budgets},
-        record::Count,
         release::Release,
         tombstones::{MAX_DEPARTED, Tombstones},
     },
     tags::TagSets,
     topics::Topic,
-    view::{DialTimes, Knowledge, presence::Presence},
+    view::{DialTimes, Knowledge},
 };
 use crate::core::{
     AccessList,
@@ -131,7 +130,7 @@ pub struct Membership {
     /// then those of the removed secrets.
     topics: Vec<Topic>,
     tombstones: Tombstones,
-    presence: Presence,
+    peers: Peers,
     neighbours: Neighbours,
     configured: ConfiguredPeers,
     detector: FailureDetector,
@@ -142,7 +141,6 @@ pub struct Membership {
     next_sweep: Duration,
     verifier: Verifier,
     syncs: Syncs,
-    healer: PartitionHealer,
     budgets: Budgets,
     audits: Audits,
     tags: TagSets,
@@ -196,7 +194,7 @@ impl Membership {
             table,
             topics: vec![Topic::new(config.network_tag, access)],
             tombstones: Tombstones::new(MAX_DEPARTED),
-            presence: Presence::new(),
+            peers: Peers::default(),
             neighbours: Neighbours::default(),
             configured: ConfiguredPeers::new(config.configured.clone()),
             detector: FailureDetector::default(),
@@ -206,7 +204,6 @@ impl Membership {
             next_sweep: now.mono + config.sweep_interval(),
             verifier: Verifier::new(config.verify_gap, seed, now.mono),
             syncs: Syncs::new(config.sync_gap, config.verify_gap.is_some(), jitter::of_node(&me)),
-            healer: PartitionHealer::default(),
             stall: Range::default(),
             budgets: Budgets::new(config.max_entries),
             audits: Audits::new(audit_seed.into()),
@@ -278,12 +275,14 @@ impl Membership {
         let verification = self.verifier.due(&self.table).filter(|_| !self.is_isolated());
         let verification = verification.map(|due| due.max(health.optional_dial_at()));
         let challenge = self.challenges.due().map(|due| due.max(health.overloaded_until()));
-        let doubt =
-            [self.suspicions.due(), challenge, self.recall_due()].into_iter().flatten().min();
+        let doubt = [self.suspicions.due(), challenge, self.peers.recalls_due()]
+            .into_iter()
+            .flatten()
+            .min();
         let doubt = doubt.filter(|_| self.neighbours.hears_any());
         let dial = self.next_dial(self.last_event).map(|(due, _)| due);
         let others =
-            [sync, dial, verification, doubt, self.presence.due(), self.tags.next_expiry()];
+            [sync, dial, verification, doubt, self.peers.isolation_due(), self.tags.next_expiry()];
         let next = sweep.min(self.announcer.next_due());
         let next = self.restart.as_ref().map_or(next, |it| next.min(it.until));
         let next = self.topics.iter().filter_map(|it| it.filling_until).fold(next, Duration::min);
@@ -334,7 +333,7 @@ impl Membership {
     /// they complete this node's join or merge two partitions.
     fn next_sync(&self) -> Option<(Duration, PublicKey)> {
         let optional_at =
-            self.presence.has_synced().then(|| self.detector.health().optional_dial_at());
+            self.peers.has_synced().then(|| self.detector.health().optional_dial_at());
         let differing = self.differing().map(|(due, peer, _)| (due, peer));
         let next = self.syncs.next(
             &self.neighbours,
@@ -389,10 +388,10 @@ impl Membership {
         };
         View {
             own: self.announcer.own().clone(),
-            entries: self.presence.reachable(&self.table).cloned().collect(),
+            entries: self.peers.reachable(&self.table).cloned().collect(),
             neighbours: self.neighbours.all().iter().copied().collect(),
             isolated: self.is_isolated(),
-            n_unverified: self.presence.n_unverified(&self.table),
+            n_unverified: self.peers.n_unverified(&self.table),
             introducers: self.table.shares().into_iter().map(introducer).collect(),
             stats: self.out.publish(),
             knowledge: self.knowledge(),
@@ -400,21 +399,20 @@ impl Membership {
     }
 
     fn knowledge(&mut self) -> Knowledge {
-        let in_doubt = |peer: &PublicKey| Some((*peer, self.suspicions.doubted_at(peer)?));
-        let suspects = self.suspicions.suspects().filter_map(in_doubt);
         Knowledge {
             is_private: self.is_private(),
             topics: self.topic_snapshots(),
-
             suspicions: self.out.suspicions,
-            presence: self.presence.snapshot(&self.table, suspects),
+            records: self.peers.snapshot(),
+            has_joined: self.peers.has_joined(),
+            has_ever_synced: self.peers.has_ever_synced(),
+            neighbour_limit: self.neighbours.limit(),
             tags: self.tags.snapshot(),
             duplicate: self.announcer.duplicates.shown(self.last_event).cloned(),
             configured: self.configured.clone(),
             budgets: self.budgets.clone(),
             n_introducers: self.table.n_introducers(),
             tombstones: self.tombstones.snapshot(self.last_event),
-            missing: self.healer.missing().map(|(peer, it)| (*peer, it.clone())).collect(),
             refusals: self.out.refusals.clone(),
             dials: DialTimes {
                 in_flight: self.dials.in_flight.keys().copied().collect(),
@@ -423,38 +421,6 @@ impl Membership {
                 next_verification: self.verifier.due(&self.table),
                 policy: Some(self.policy.clone()),
             },
-        }
-    }
-
-    /// Removes a peer from the table; all removals go through here. A tombstone keeps replays from
-    /// restoring the peer, and the healer redials it if it may return.
-    fn remove(&mut self, peer: PublicKey, why: Removal, now: Now) {
-        if let Some(leave) = self.take_leave(&peer).filter(|_| why.is_silence()) {
-            return self.on_left(leave, now);
-        }
-        self.count_in_topics(&peer, Count::Out);
-        let Some(entry) = self.table.remove(&peer) else { return };
-        let last_seq = self.remove_copies(&peer).max(entry.announcement.seq);
-        self.report_removal(&entry, why, now);
-        self.suspicions.on_removed(peer);
-        self.challenges.on_removed(&peer);
-        self.tags.remove(&peer);
-        self.unreserved.remove(&peer);
-        self.out.changed = true;
-        self.out.stats.count_removal(why);
-        self.out.push(Output::Forgotten { peer, reason: why.into() });
-        match why {
-            Removal::Evicted | Removal::Denied => return,
-            Removal::Left { seq } => self.tombstones.remember(&entry, seq.max(last_seq), why, now),
-            _ => self.tombstones.remember(&entry, last_seq, why, now),
-        }
-        // A stranger that never answered may be a Sybil identity, and is not redialled.
-        if self.neighbours.contains(&peer) || self.healer.was_neighbour(&peer) {
-            self.schedule_redials(entry, RetryPriority::Neighbour, now.mono);
-        } else if entry.verified.is_some() {
-            self.schedule_redials(entry, RetryPriority::Answered, now.mono);
-        } else if self.is_private() && why != Removal::Unasked {
-            self.schedule_redials(entry, RetryPriority::Member, now.mono);
         }
     }
 }

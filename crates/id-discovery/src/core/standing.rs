@@ -169,16 +169,15 @@ fn wrong_clock(view: &View) -> Option<Standing> {
 
 fn without_neighbour(view: &View, roster: Option<&Roster>, now: u64) -> Option<Standing> {
     // The only neighbour may be an observer, such as `id-cli peers --gossip`.
-    let has_lost_all =
-        view.entries.is_empty() && view.gone_unsorted().any(|it| it.state.is_missing());
+    let has_lost_all = view.entries.is_empty() && view.has_missing();
     if !view.isolated && (view.neighbours.is_empty() || !has_lost_all) {
         return view.neighbours.is_empty().then(|| StandingState::Alone.because("gossip is off"));
     }
     let is_expected = |peer: &PublicKey| *peer != view.own.node_id && !view.is_excused(peer);
     let expects_peers = !view.entries.is_empty()
         || view.awaited().next().is_some()
-        || view.gone_unsorted().any(|it| it.state.is_missing())
-        || (view.n_absent() == 0 && view.configured().any(is_expected))
+        || view.has_missing()
+        || (view.n_gone() == 0 && view.configured().any(is_expected))
         || roster.is_some_and(|it| it.members(now).any(|(id, _)| is_expected(id)));
     Some(match expects_peers {
         true => StandingState::Isolated.because("no known peer responds").advising(

@@ -11,8 +11,7 @@ use std::{
 
 use id_client::FailKind;
 use id_proto::{
-    Network as NetworkKeys, NetworkTag, PeerState, SignedAnnouncement, Tags,
-    UnverifiedAnnouncement,
+    Network as NetworkKeys, NetworkTag, SignedAnnouncement, Tags, UnverifiedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
 use iroh_gossip::{TopicId, proto::PeerData};
@@ -24,7 +23,7 @@ use crate::{
     core::{
         AccessList, KeyringHint, Now, PeerEvent, View,
         failure_detector::LinkCounters,
-        membership::{Membership, MembershipConfig, OwnFacts},
+        membership::{Membership, MembershipConfig, OwnFacts, SavedPeer},
         overlay::{Core, Input},
     },
     gossip::{
@@ -72,7 +71,7 @@ pub(super) struct NodeParams {
     /// The contents of the data directory.
     pub(super) seq_floor: u64,
     pub(super) remembered: Vec<SignedAnnouncement>,
-    pub(super) known: Vec<(SignedAnnouncement, PeerState, Duration)>,
+    pub(super) known: Vec<SavedPeer>,
     /// The node's secret, unless it is the network's.
     pub(super) keys: Option<NetworkKeys>,
     /// Whether it models a release without roster updates and proofs of new secrets.
@@ -276,7 +275,7 @@ impl Node {
     /// Returns the numbers of present and departed peers.
     pub(super) fn presence(&mut self) -> (usize, usize) {
         let view = self.inner.as_mut().expect("not a placeholder").core.view();
-        (view.entries.len(), view.gone().len())
+        (view.entries.len(), view.n_gone())
     }
 
     pub(super) fn begin(&mut self, seeds: &[PublicKey], world: &mut World<'_>) {

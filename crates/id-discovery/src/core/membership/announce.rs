@@ -515,7 +515,7 @@ impl Membership {
     /// until the node has neighbours other than `by`. A restarted node is not delayed, because
     /// peers may suspect it.
     pub(crate) fn on_forwarded(&mut self, by: PublicKey, now: Duration) {
-        let has_run = self.lost().next().is_some() && !self.is_first_run();
+        let has_run = self.lost().next().is_some() && !self.peers.is_first_run();
         let is_new = !has_run && self.announcer.schedule.last_sent().is_none();
         if is_new && self.announcer.forwarder.is_none() && self.restart.is_none() {
             self.announcer.forwarder = Some(by);

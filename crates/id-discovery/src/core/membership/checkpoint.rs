@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
-use id_proto::{PeerState, SignedAnnouncement};
+use id_proto::SignedAnnouncement;
 
-use super::{Membership, Now, dials::verifier::ENOUGH_VERIFIED};
+use super::{Membership, Now, SavedPeer, SavedState, dials::verifier::ENOUGH_VERIFIED};
 
 /// How long a checkpoint stays in use while nothing changes. Origin: an idle node then makes 32
 /// fsyncs a day, and the saved times err by at most 4 % of the time for which gone peers are
@@ -24,7 +24,7 @@ pub(crate) struct Checkpoint {
     pub(crate) peers: Vec<SignedAnnouncement>,
     /// Each peer with its state and a Unix time: for an absent peer, when it disappeared; for a
     /// present one, until when it is assumed to be present.
-    pub(crate) known: Vec<(SignedAnnouncement, PeerState, Duration)>,
+    pub(crate) known: Vec<SavedPeer>,
 }
 
 impl Checkpoint {
@@ -38,7 +38,7 @@ impl Checkpoint {
     /// peer too early, and forget the peer too soon.
     fn new(members: &Membership, valid_for: Duration, now: Now) -> Self {
         let known = members.known(now.mono).map(|(peer, state, age)| {
-            let is_present = state == PeerState::Here && members.table.contains(&peer.node_id);
+            let is_present = state == SavedState::Present;
             let at = if is_present { now.unix + valid_for } else { now.unix.saturating_sub(age) };
             (peer.clone(), state, at)
         });
@@ -76,7 +76,7 @@ impl Checkpoints {
     /// Hashes what the next run shows of each peer, and what it needs to rejoin.
     fn fingerprint(&self, members: &Membership, now: Duration) -> u64 {
         let hasher = &mut self.keys.build_hasher();
-        let known = members.known(now).map(|(peer, state, _)| (peer, Some(state.as_str())));
+        let known = members.known(now).map(|(peer, state, _)| (peer, Some(state.name())));
         for (peer, state) in known.chain(members.lost().map(|peer| (peer, None))) {
             (peer.node_id, state, peer.network_tag, &peer.addrs, peer.failure_timeout())
                 .hash(hasher);

@@ -1,6 +1,6 @@
 //! The dial queue, and the dials in flight.
 //!
-//! Challenges, sweeps, verification, audits and the healer queue `(reason, peer)` with a due time.
+//! Challenges, sweeps, verification, audits and redials queue `(reason, peer)` with a due time.
 //! Only the queue decides when a dial starts and which budget is charged. An unverified peer may
 //! have announced a third party's address, so the dial is charged to its introducer's
 //! [`Budget::Dial`], and refunded if the peer responds. Redials of lost peers share one rate limit,
@@ -18,7 +18,11 @@ use id_client::FailKind;
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
 use super::{
-    Budget, Entry, Membership, Now, Output, Removal, RetryPriority, liveness::lanes::Lanes,
+    Budget, Entry, Membership, Now, Output, Removal, RetryPriority,
+    announce::jitter,
+    liveness::lanes::Lanes,
+    neighbours::FEW_NEIGHBOURS,
+    peers::{DueRedial, Records, Redial},
 };
 
 /// A request without a result is abandoned after this time, so that a lost result does not leak its
@@ -82,9 +86,11 @@ pub(super) struct Dials {
 }
 
 impl Dials {
-    /// Sets the time of a lost peer's next dial.
-    pub(super) fn queue_redial(&mut self, peer: PublicKey, priority: RetryPriority, due: Duration) {
-        self.queue.insert((DialReason::Lost, peer), Limit::Redial(Reverse(priority)), due);
+    /// Queues the next redial that the peer's record has.
+    pub(super) fn queue_redial(&mut self, peer: PublicKey, records: &Records) {
+        if let Some(&Redial { priority, dial_at, .. }) = records.redial_of(&peer) {
+            self.queue.insert((DialReason::Lost, peer), Limit::Redial(Reverse(priority)), dial_at);
+        }
     }
 }
 
@@ -132,7 +138,7 @@ impl Membership {
             let Some(entry) = self.dial_target(key, now) else { continue };
             let addr = self.dialable(&entry.announcement);
             match limit {
-                Limit::Redial(_) if self.is_presumed_gone(&peer, now) => {
+                Limit::Redial(_) if self.peers.is_presumed_gone(&peer, &self.names, now) => {
                     self.dials.queue.insert(key, Limit::SlowRedial, now);
                 }
                 Limit::Redial(_) | Limit::SlowRedial => {
@@ -160,6 +166,28 @@ impl Membership {
         }
     }
 
+    /// Schedules the peer's next redial. Returns the parameters of the redial that is due now, or
+    /// `None` if that one is not needed.
+    fn on_redial_due(&mut self, peer: PublicKey, now: Duration) -> Option<DueRedial> {
+        let is_needed = match self.peers.is_sought(&peer) {
+            // An isolated node dials the peers in its table anyway.
+            true => !(self.is_isolated() && self.table.contains(&peer)),
+            false => self.peers.needs_left_peers(self.n_heard() < FEW_NEIGHBOURS, now),
+        };
+        let pace = (self.table.len() + 1, jitter::of_pair(&self.me, &peer, now));
+        let due = self.peers.on_redial_due(&peer, is_needed, &self.names, pace, now);
+        self.dials.queue_redial(peer, &self.peers);
+        due
+    }
+
+    /// Postpones the redial of a lost peer, because the overlay is dialling that peer repeatedly.
+    /// Returns the addresses that the redial would have tried, which the overlay's dial must include.
+    fn take_over_redial(&mut self, peer: PublicKey, now: Duration) -> Option<EndpointAddr> {
+        self.peers.postpone_redial(&peer, now);
+        self.dials.queue_redial(peer, &self.peers);
+        Some(self.search_addr(self.dialable(&self.peers.entry_to_redial(&peer)?.announcement)))
+    }
+
     /// Returns the entry to dial, if the reason still holds. An isolated node probes no peer.
     fn dial_target(
         &self,
@@ -175,7 +203,7 @@ impl Membership {
             DialReason::Unverified => {
                 entry.filter(|it| !self.dialable(&it.announcement).is_empty())
             }
-            _ => self.healer.entry(&peer).filter(|_| self.is_in_topic()),
+            _ => self.peers.entry_to_redial(&peer).filter(|_| self.is_in_topic()),
         }
     }
 
@@ -231,7 +259,9 @@ impl Membership {
 
     /// Returns whether the peer has announced itself, and its last dial has had no response.
     pub(crate) fn has_timed_out(&self, peer: &PublicKey) -> bool {
-        let last = self.entry(peer).map_or_else(|| self.healer.last_dial(peer), |it| it.last_dial);
+        let last = self
+            .entry(peer)
+            .map_or_else(|| self.peers.redial_of(peer)?.last_dial, |it| it.last_dial);
         last.is_some_and(|it| it.end.result() == Err(FailKind::Timeout))
     }
 

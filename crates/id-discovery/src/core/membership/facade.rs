@@ -11,7 +11,7 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
-use super::{Entry, Membership, Moment, Now, Removal, RetryPriority, neighbours::FEW_NEIGHBOURS};
+use super::{Entry, Membership, Moment, Now, RetryPriority, neighbours::FEW_NEIGHBOURS};
 use crate::core::{
     AccessList, at_relays,
     interface::{Output, TopicOutput},
@@ -52,25 +52,25 @@ impl Membership {
 
     /// Returns the peers that vanished without a leave and may return.
     pub fn lost(&self) -> impl Iterator<Item = &SignedAnnouncement> {
-        self.healer.missing().map(|(_, lost)| &lost.entry.announcement)
+        self.peers.sought().map(|entry| &entry.announcement)
     }
 
     /// Returns whether the node is about to join a large network for the first time, with the peers
     /// that its sponsor listed when admitting it.
     pub(crate) fn is_sponsored(&self) -> bool {
-        self.is_first_run() && self.lost().count() > LARGE
+        self.peers.is_first_run() && self.lost().count() > LARGE
     }
 
     /// Returns the peers to rejoin through, the best first. Present and former neighbours come
     /// first, since behind NAT they may be the only peers that accept a dial. Verified peers
     /// follow, and then the peers that the most others name as watchers.
     pub(crate) fn rejoin_order(&self) -> Vec<&Arc<Entry>> {
-        let lost = self.healer.missing().filter(|(peer, _)| !self.table.contains(peer));
-        let mut entries: Vec<_> = self.entries().chain(lost.map(|(_, it)| &it.entry)).collect();
+        let lost = self.peers.sought().filter(|it| !self.table.contains(&it.node_id()));
+        let mut entries: Vec<_> = self.entries().chain(lost).collect();
         let n_watched = count_watched(entries.iter().copied());
         entries.sort_by_cached_key(|it| {
             let peer = it.node_id();
-            let links = (self.neighbours.contains(&peer), self.healer.was_neighbour(&peer));
+            let links = (self.neighbours.contains(&peer), self.peers.was_neighbour(&peer));
             std::cmp::Reverse((links, it.verified, n_watched.get(&(&peer).into()), it.heard))
         });
         entries
@@ -161,7 +161,7 @@ impl Membership {
             || self.neighbours.contains(peer)
             || self.table.get(peer).is_some_and(|entry| entry.is_relayed(now))
                 && self.challenges.since(peer).is_none()
-                && !self.presence.is_out_of_reach(peer)
+                && !self.peers.is_out_of_reach(peer)
     }
 
     /// Returns whether the peer is in the table and in this partition, and no sync from it is
@@ -220,13 +220,13 @@ impl Membership {
         }
     }
 
-    /// Passes the peers of an earlier run to the healer, which redials them.
+    /// Begins to redial the peers of an earlier run.
     pub(crate) fn remember(&mut self, peers: Vec<SignedAnnouncement>, now: Now) {
         for peer in peers {
             let (id, heard) = (peer.node_id, Moment::before(now.mono, peer.lifetime()));
             if id != self.me && self.access.admits(&id) {
                 let entry = Arc::new(Entry::new(peer, Source::Gossip, id, heard));
-                self.schedule_redials(entry, RetryPriority::Answered, now.mono);
+                self.begin_redials(&entry, false, RetryPriority::Answered, now.mono);
             }
         }
     }
@@ -238,22 +238,43 @@ impl Membership {
 
     /// Returns whether a neighbour is responsive and a table has arrived.
     pub(crate) fn has_synced(&self) -> bool {
-        self.presence.has_synced() && !self.is_isolated()
+        self.peers.has_synced() && !self.is_isolated()
     }
 
     /// Returns whether the peer is gone and still remembered.
     pub(crate) fn is_gone(&self, peer: &PublicKey) -> bool {
-        self.presence.is_gone(peer)
+        self.peers.is_gone(peer)
     }
 
-    /// Forgets a peer that is gone, and stops redialling it.
-    pub(crate) fn forget(&mut self, peer: &PublicKey, now: Now) {
-        if self.presence.is_gone(peer) {
-            self.remove(*peer, Removal::Denied, now);
-            self.healer.found(peer);
+    /// Returns whether this node knows that it was revoked.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.access.denies(&self.me)
+    }
+
+    /// Returns whether the network has a secret.
+    pub(crate) fn is_private(&self) -> bool {
+        self.peers.is_private
+    }
+
+    /// Records whether the join still waits for candidates from a bootstrap source.
+    pub(crate) fn set_join_pending(&mut self, is_pending: bool) {
+        self.out.changed |= self.peers.set_join_pending(is_pending);
+        if is_pending {
+            self.syncs.skip_next_gap();
         }
-        self.out.changed = true;
-        self.presence.forget(peer);
+    }
+
+    /// Records that this node has refused a neighbour at its limit, or is isolated and was refused
+    /// by `node`.
+    pub(crate) fn note_neighbour_limit(&mut self, node: PublicKey, now: Duration) {
+        if node == self.me || self.is_isolated() {
+            self.out.changed |= self.neighbours.on_limit(node, now);
+        }
+    }
+
+    /// Returns whether `peer` has recently refused this node at its neighbour limit.
+    pub(crate) fn was_refused_by(&self, peer: &PublicKey) -> bool {
+        self.neighbours.limit() == Some(*peer)
     }
 }
 

@@ -11,11 +11,9 @@
 //!
 //! The submodules implement the stages. `links` suspects silent neighbours, and `watch_graph` finds
 //! the peers that no live node watches. `challenges` requests a response from these peers, and
-//! `suspicions` decides when a suspect is removed. `healer` redials lost peers afterwards. `lanes`
-//! is a table of timers.
+//! `suspicions` decides when a suspect is removed. `lanes` is a table of timers.
 
 pub(super) mod challenges;
-pub(super) mod healer;
 pub(super) mod lanes;
 pub(super) mod links;
 pub(super) mod suspicions;
@@ -33,18 +31,19 @@ use self::challenges::{STAGE_STEPS, Stage};
 use super::{
     Budget, DialReason, Membership, Moment, Now, Output, Refusal, Release, Removal,
     event::{ProbeResult, Provenance},
+    peers::Evidence,
     statement::Recall,
-    table::{
-        DialEnd, Dialled,
-        record::{Record, State},
-    },
+    table::{DialEnd, Dialled},
 };
 
 impl Membership {
     /// Ends the suspicion and the challenge of a peer that has proved alive.
     pub(super) fn acquit(&mut self, peer: &PublicKey, now: Now) {
         self.challenges.on_response(peer, now.mono);
-        self.transition(peer, |this| this.suspicions.clear(peer));
+        self.transition(peer, |this| {
+            this.suspicions.clear(peer);
+            this.peers.apply(peer, Evidence::Acquittal, now.mono);
+        });
     }
 
     /// Broadcasts a suspicion of the peer.
@@ -109,8 +108,8 @@ impl Membership {
             self.announcer.refute(now);
             return Ok(());
         }
-        self.on_recall_of_lost(peer);
-        let is_missed = by == from && self.leave_after(&peer, known_seq).is_some();
+        self.peers.on_recall(&peer, self.is_large(), now.mono);
+        let is_missed = by == from && self.peers.leave_after(&peer, known_seq).is_some();
         if is_missed && self.budgets.has(&from, Budget::Return, now.mono) {
             self.check_signature(signed, Provenance::Gossip(from), now)?;
             self.budgets.charge(from, Budget::Return, now.mono);
@@ -121,7 +120,8 @@ impl Membership {
         // the peer's response to the recall ends that challenge.
         let is_disputed =
             |held: &u64| by == from && *held == known_seq && self.is_judged_in(tag, &peer);
-        let disputed = self.alive_seq(&peer).filter(is_disputed);
+        let disputed = self.entry(&peer).filter(|_| !self.peers.is_suspect(&peer));
+        let disputed = disputed.map(|it| it.announcement.seq).filter(is_disputed);
         let is_challenged = self.challenges.since(&peer).is_some();
         if disputed.is_none() && !(is_challenged && self.is_large()) {
             return Err(Refusal::NotNewer);
@@ -176,8 +176,7 @@ impl Membership {
             return Err(Refusal::NotNewer);
         };
         let held_seq = held.announcement.seq;
-        let is_outdated =
-            Some(Record { seq: suspect_seq, state: State::Suspect }) < self.record(&suspect);
+        let is_outdated = suspect_seq < held_seq;
         if is_outdated && held.heard.age(now.mono) < self.timeout_of(&suspect).step() {
             return Err(Refusal::NotNewer);
         }
@@ -229,7 +228,7 @@ impl Membership {
             if this.suspicions.note(suspicion, doubted_at, timeout, now.mono)
                 && let Some(entry) = this.table.get(peer)
             {
-                this.presence.on_suspected(entry, timeout, doubted_at.unwrap_or(now.mono));
+                this.peers.on_suspicion(entry, doubted_at.unwrap_or(now.mono), timeout, now.mono);
             }
         });
     }
@@ -244,6 +243,7 @@ impl Membership {
         // Evidence from before the suspicion does not refute it, so the challenge must continue.
         if !self.suspicions.is_suspect(&peer) {
             self.challenges.on_response(&peer, now.mono);
+            self.peers.apply(&peer, Evidence::Acquittal, now.mono);
         }
         if let Some(delay) = delay
             && self.detector.health().is_healthy(now.mono)
@@ -295,7 +295,7 @@ impl Membership {
                 self.out.changed = true;
                 let dialled = Dialled { at: Moment::at(now.mono), end };
                 self.table.update(&peer, |it| it.last_dial = Some(dialled));
-                self.healer.note_dial(peer, dialled);
+                self.peers.apply(&peer, Evidence::FailedDial(dialled), now.mono);
                 self.out.stats.probes_failed += u64::from(dial.is_probe());
                 // An isolated node removes no peer, since the fault is probably its own.
                 let is_stale = self.table.get(&peer).is_some_and(|it| self.is_stale(it, now.mono));
@@ -311,8 +311,8 @@ impl Membership {
         };
         // Do not join a former neighbour that is not overdue and was dialled only to verify it. The
         // join could displace two of its neighbours.
-        let is_verified_only = dial.payer.is_some() && self.healer.expects(&peer, now.mono);
-        let is_back = !is_verified_only && self.healer.found(&peer);
+        let is_verified_only = dial.payer.is_some() && self.peers.expects(&peer, now.mono);
+        let is_back = !is_verified_only && self.peers.on_found(&peer, now.mono);
         // A challenged peer that responds to the dial but not to the recall is outside the overlay.
         // That follows only for releases that name watchers, since only they are sure to respond to
         // a recall.
@@ -342,7 +342,7 @@ impl Membership {
         let is_elsewhere = kind == Some(FailKind::NotMember);
         // Request the peer's keyring. If this node was revoked, it learns that from the response.
         if is_elsewhere || kind == Some(FailKind::Refused) && self.is_isolated() {
-            let known = self.healer.entry(&peer).or_else(|| self.entry(&peer));
+            let known = self.entry(&peer).or_else(|| self.peers.entry_to_redial(&peer));
             let addr = known.map(|known| self.dialable(&known.announcement));
             let configured = || self.is_configured(&peer).then(|| EndpointAddr::new(peer));
             self.out.outputs.extend(addr.or_else(configured).map(Output::RequestKeyring));
@@ -367,15 +367,16 @@ impl Membership {
     /// Expires old state, and queues stale peers for a probe.
     pub(super) fn sweep(&mut self, now: Now) {
         self.next_sweep = now.mono + self.config.sweep_interval();
-        self.healer.keep(|_| true, now.mono);
+        self.peers.end_redials(|_| true, now.mono);
         self.tombstones.expire(now);
         self.expire_copies(now);
         self.budgets.expire(now.mono);
         self.audits.expire(now.mono);
         self.syncs.expire(now.mono);
         self.suspicions.expire(now.mono);
-        self.out.changed |=
-            self.presence.expire(now.mono) | self.announcer.duplicates.expire(now.mono);
+        self.out.changed |= self.peers.expire(&self.names, now.mono)
+            | self.neighbours.expire(now.mono)
+            | self.announcer.duplicates.expire(now.mono);
         let stale = self.table.iter().filter(|it| self.is_stale(it, now.mono));
         for entry in stale.cloned().collect::<Vec<_>>() {
             self.queue_probe(&entry, DialReason::Stale, now.mono);

@@ -31,6 +31,9 @@ const REPEAT_STEPS: u32 = 10;
 /// dead. Origin: a single one may be just a periodic announcement from a node that can send but not
 /// receive.
 const DEAD_LINK_REFUTATIONS: u32 = 2;
+/// How long a refusal at the neighbour limit is shown. Origin: a refused node retries at least
+/// every 30 s.
+const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// The meaning of a silent connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +65,8 @@ pub(super) struct Neighbours {
     join_until: Duration,
     /// The number of further tables for which the higher limit of the join window applies.
     n_join_tables: usize,
+    /// The node that last refused a request at its neighbour limit, and when.
+    limit: Option<(PublicKey, Duration)>,
 }
 
 impl Neighbours {
@@ -186,6 +191,21 @@ impl Neighbours {
     /// Returns whether the higher limit of the join window applies to the next table.
     pub(super) fn is_joining(&self, now: Duration) -> bool {
         self.n_join_tables > 0 && self.in_join_window(now)
+    }
+
+    /// Records that `node` has refused a request at its limit. Returns whether none had before.
+    pub(super) fn on_limit(&mut self, node: PublicKey, now: Duration) -> bool {
+        self.limit.replace((node, now)).is_none()
+    }
+
+    /// Returns the node that has recently refused a request at its neighbour limit.
+    pub(super) fn limit(&self) -> Option<PublicKey> {
+        self.limit.map(|(node, _)| node)
+    }
+
+    /// Forgets an old refusal at a neighbour limit. Returns whether there was one.
+    pub(super) fn expire(&mut self, now: Duration) -> bool {
+        self.limit.take_if(|(_, at)| now >= *at + LIMIT_SHOWN_FOR).is_some()
     }
 
     /// Records a complete table.

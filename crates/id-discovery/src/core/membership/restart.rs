@@ -64,8 +64,7 @@ impl Membership {
     /// Returns the earliest time of a sync. During a restart that is the end of the surge, since
     /// gossip delivers most of the table.
     pub(super) fn sync_allowed_at(&self) -> Duration {
-        let is_filling =
-            |it: &Restart| !self.presence.has_synced() && self.table.len() < it.n_peers;
+        let is_filling = |it: &Restart| !self.peers.has_synced() && self.table.len() < it.n_peers;
         match self.restart.as_ref().is_some_and(is_filling) {
             true => self.syncs.surge.until(),
             false => Duration::ZERO,
@@ -99,7 +98,7 @@ impl Membership {
     /// Ends the restart once all peers of the last run are listed again, or new peers have stopped
     /// arriving.
     pub(super) fn review_restart(&mut self, now: Duration) {
-        let is_calm = self.presence.has_synced() && now >= self.syncs.surge.until();
+        let is_calm = self.peers.has_synced() && now >= self.syncs.surge.until();
         let is_over =
             |it: &mut Restart| now >= it.until || is_calm && self.table.len() >= it.n_peers;
         if self.restart.take_if(is_over).is_some() {

@@ -19,7 +19,7 @@ use std::{
 use id_proto::{NetworkTag, iroh_base::PublicKey};
 
 use self::digests::{Digests, TableDigest};
-use super::{Neighbours, SyncEnd, Table};
+use super::{Neighbours, SyncEnd, Table, Topic};
 use crate::core::{Bucket, Rate, make_room, scale::Surge};
 
 /// The longest interval between timed syncs. Origin: syncing equal tables at this interval costs
@@ -136,6 +136,28 @@ impl Syncs {
     /// than this node.
     pub(super) fn is_behind(&self, tag: NetworkTag) -> bool {
         self.digests.get(&tag).is_some_and(Digests::is_behind)
+    }
+
+    /// Returns whether this node holds all of the table of a [witness](super::peers) for
+    /// `n_missing` peers, and no other table is due.
+    pub(super) fn has_witness(
+        &self,
+        n_missing: usize,
+        topics: &[Topic],
+        neighbours: &Neighbours,
+    ) -> bool {
+        let is_witness_in = |topic: &Topic| {
+            let mut sizes =
+                self.digests.get(&topic.tag).into_iter().flat_map(|it| it.whole_tables());
+            sizes.any(|n| n > n_missing && n <= topic.n_peers + 1)
+        };
+        topics.iter().filter(|it| !it.is_removed).any(is_witness_in)
+            && !neighbours.heard().any(|it| self.is_pending(&it))
+    }
+
+    /// Returns whether a neighbour may list peers that its table in a topic omits.
+    pub(super) fn has_partial_table(&self) -> bool {
+        self.digests.values().any(Digests::has_partial)
     }
 
     /// Returns the topic of the current or last sync.

@@ -3,7 +3,7 @@
 //! Operations take logarithmic time unless documented otherwise.
 //!
 //! The submodules decide which statements enter the table. `admission` runs the cheap checks, and
-//! checks the sender's `budgets`, the signature, and the precedence over the peer's `record`.
+//! checks the sender's `budgets`, the signature, and the precedence over what is held.
 //! `tombstones` keeps removed peers out, `refusals` records why statements were refused, and
 //! `duplicate` handles another node with this node's key. `copies` holds a peer's announcements
 //! under other secrets.
@@ -16,7 +16,6 @@ pub(crate) mod decode_cache;
 pub(super) mod duplicate;
 mod entry;
 mod index;
-pub(super) mod record;
 pub(super) mod refusals;
 pub(super) mod release;
 pub(super) mod tombstones;

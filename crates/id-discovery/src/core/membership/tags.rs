@@ -133,7 +133,7 @@ impl Membership {
             self.tags.remove(&author);
             return entry;
         };
-        let last = old.or_else(|| self.presence.last_entry(&author));
+        let last = old.or_else(|| self.peers.last_entry(&author));
         let known = last.and_then(|last| last.announcement.tag_set());
         if let Some(announcement) = known.and_then(|set| entry.announcement.with_tag_set(set)) {
             self.tags.stop_waiting(&author);
@@ -141,9 +141,12 @@ impl Membership {
         }
         self.tags.fetches.want(self.missing(&entry, digest, via), now.mono);
         let Some(old) = old else {
-            let wait = if self.presence.has_joined() { Wait::Entry } else { Wait::Join };
+            let wait = if self.peers.has_joined() { Wait::Entry } else { Wait::Join };
             self.tags.deadlines.insert(author, wait, now.mono + HOLD_FOR);
-            return Entry { tags: TagState::Held { is_back: self.was_lost(&author) }, ..entry };
+            return Entry {
+                tags: TagState::Held { is_back: self.seen(&author).is_missing() },
+                ..entry
+            };
         };
         if old.tags == TagState::Complete {
             self.tags.deadlines.insert(author, Wait::Entry, now.mono + EARLIER_TAGS_FOR);
@@ -175,7 +178,7 @@ impl Membership {
     fn missing(&self, entry: &Entry, digest: TagDigest, via: Provenance) -> Missing {
         // Observers and other programs forward gossip, but are in no table and serve no requests.
         let may_serve = |by: &PublicKey| {
-            *by == entry.node_id() || self.table.contains(by) || !self.presence.has_synced()
+            *by == entry.node_id() || self.table.contains(by) || !self.peers.has_synced()
         };
         let deliverer = match via {
             Provenance::Gossip(by) => Some(by).filter(may_serve),

@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 use id_proto::{NetworkTag, SignedAnnouncement};
 
-use super::{Entry, Membership, liveness::healer::MAX_LOST, sync::digests::TableDigest};
+use super::{Entry, Membership, sync::digests::TableDigest};
 
 impl Membership {
     /// Returns all counters by name, including those of suspicions.
@@ -68,7 +68,10 @@ impl Membership {
         self.tombstones.check_invariants();
         self.budgets.check_invariants(now.mono);
         let probes = self.dials.in_flight.values().filter(|dial| dial.is_probe());
-        assert!(probes.count() <= self.config.max_probes && self.lost().count() <= MAX_LOST);
+        assert!(probes.count() <= self.config.max_probes);
+        self.peers.check_invariants(&self.table);
+        let suspects = self.peers.suspects().map(|(peer, _)| peer);
+        assert!(suspects.eq(self.suspicions.suspects()));
         self.suspicions.check_invariants();
         assert!(self.neighbours.silent().all(|peer| self.neighbours.contains(peer)));
         for topic in &self.topics {

@@ -49,6 +49,13 @@ pub(crate) struct TopicPlan {
     pub(crate) is_removed: bool,
 }
 
+/// Whether a peer is added to the sizes and digests of its topics, or subtracted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Count {
+    In,
+    Out,
+}
+
 /// The state of one topic.
 #[derive(Debug)]
 pub(super) struct Topic {
@@ -149,7 +156,7 @@ impl Membership {
     /// Returns the topics in which `peer` may be, the most likely first: the ones in which it has
     /// announced itself, and all accepted ones unless it is known to have followed.
     pub(crate) fn topics_of(&self, peer: &PublicKey) -> Vec<NetworkTag> {
-        let last = self.entry(peer).or_else(|| self.presence.last_entry(peer)).map(Entry::tag);
+        let last = self.entry(peer).or_else(|| self.peers.last_entry(peer)).map(Entry::tag);
         let has_followed = self.entry(peer).is_some_and(|it| self.is_accepted(it.tag()));
         let topics = self.topics.iter().filter(|it| {
             Some(it.tag) == last || it.copies.contains_key(peer) || !it.is_removed && !has_followed
@@ -181,6 +188,20 @@ impl Membership {
         self.topics_of(peer).into_iter().map(|tag| (tag, seq_in(tag))).collect()
     }
 
+    /// Updates the size and the digest of each topic in which the peer has announced itself.
+    pub(super) fn count_in_topics(&mut self, peer: &PublicKey, count: Count) {
+        let Some(entry) = self.table.get(peer) else { return };
+        for topic in &mut self.topics {
+            let held = if entry.tag() == topic.tag { Some(entry) } else { topic.copies.get(peer) };
+            let Some(held) = held else { continue };
+            let seq = Some(held.announcement.seq).filter(|_| !self.peers.is_suspect(peer));
+            (topic.n_peers, topic.digest) = match count {
+                Count::In => (topic.n_peers + 1, topic.digest.replace(peer, None, seq)),
+                Count::Out => (topic.n_peers - 1, topic.digest.replace(peer, seq, None)),
+            };
+        }
+    }
+
     /// Returns whether a peer must respond to a probe to stay listed. That includes a peer whose
     /// release cannot be challenged, once this node has left its topic: only announcements show
     /// that such a peer is alive, and they no longer arrive.
@@ -191,7 +212,7 @@ impl Membership {
 
     /// Returns whether a present peer has announced itself in no better topic than this one.
     pub(crate) fn is_needed_by_a_peer(&self, tag: NetworkTag) -> bool {
-        self.presence.reachable(&self.table).any(|it| it.tag() == tag)
+        self.peers.reachable(&self.table).any(|it| it.tag() == tag)
     }
 
     /// Returns whether the node has a link in the topic in use, and has announced itself there.
@@ -242,7 +263,7 @@ impl Membership {
         }
         self.consult_neighbours(now.mono);
         if !is_same {
-            self.presence.is_private = plans.iter().all(|it| it.network.is_private());
+            self.peers.is_private = plans.iter().all(|it| it.network.is_private());
         }
         let widest = plans.iter().find(|it| !it.is_confined).unwrap_or(&plans[0]);
         if self.apply_access(widest.access.clone(), former, now) && is_same {

@@ -44,8 +44,9 @@ impl Membership {
             let suspects = self.suspicions.suspects().filter_map(|it| self.table.get(it));
             self.challenges.recall(suspects, now);
         }
-        let is_missing = self.healer.is_missing(&peer) && !self.is_resuming();
-        let is_unknown = self.record(&peer).is_none() && !is_missing;
+        let is_missing = self.peers.is_sought(&peer) && !self.is_resuming();
+        let is_unknown =
+            !self.table.contains(&peer) && !self.tombstones.contains(&peer) && !is_missing;
         if (is_new || is_unknown) && self.is_large() && self.neighbours.hears_any() {
             // An unknown neighbour has usually just joined, and its table is a copy of this node's.
             // Wait for its digest before syncing.
@@ -53,7 +54,7 @@ impl Membership {
         } else if is_new || !self.hears(&peer, now.mono) {
             self.syncs.want_from(peer, now.mono);
         }
-        self.healer.found(&peer);
+        self.peers.on_found(&peer, now.mono);
         self.challenges.on_change();
         self.out.changed |= self.neighbours.insert(peer);
         self.on_sign_of_life(&peer);
@@ -69,11 +70,7 @@ impl Membership {
         self.remove_neighbour(&peer);
         // The peer may just have other neighbours now, and then announces itself on schedule.
         if let Some(entry) = self.table.get(&peer).cloned() {
-            self.schedule_redials(
-                entry.clone(),
-                RetryPriority::Neighbour,
-                entry.overdue_at(now.mono),
-            );
+            self.begin_redials(&entry, true, RetryPriority::Neighbour, entry.overdue_at(now.mono));
         }
     }
 
@@ -115,7 +112,7 @@ impl Membership {
         self.challenges.on_change();
         self.announcer.stop_waiting(now.mono + SURGE.join);
         if end != SyncEnd::Failed {
-            self.out.changed |= self.presence.on_synced(now.mono);
+            self.out.changed |= self.peers.on_synced(now.mono);
         }
         if end == SyncEnd::Complete {
             self.neighbours.count_table();
@@ -183,9 +180,9 @@ impl Membership {
                 self.remove_neighbour(&peer);
             }
         }
-        self.healer.keep(|peer| self.access.admits(peer), now.mono);
+        self.peers.end_redials(|peer| self.access.admits(peer), now.mono);
         if !self.is_revoked() {
-            self.presence.on_access_changed(&old, &self.access, former, now.mono);
+            self.peers.on_access_changed(&old, &self.access, former, now.mono);
         }
         self.drop_copies(|this, it| !this.admits_in(it.tag(), &it.node_id()), now);
         for entry in self.table.iter().cloned().collect::<Vec<_>>() {
@@ -206,7 +203,6 @@ impl Membership {
             true => unreserved.iter().filter_map(|peer| self.table.get(peer)).cloned().collect(),
             false => self.table.iter().cloned().collect(),
         };
-        self.presence.members = names.clone();
         self.names = names;
         for entry in affected {
             match self.names.permits(&entry.node_id(), entry.announcement.name.as_deref()) {

@@ -1,16 +1,12 @@
 //! Immutable snapshots of a membership, and the explanations that are derived from them.
 //!
-//! `presence` decides which state is shown for each peer, and why it is absent. `topics` selects
-//! the part that the holders of one secret may read.
+//! `peers` reads the state of each peer from its record. `topics` selects the part that the holders
+//! of one secret may read.
 
-pub(super) mod presence;
+pub(super) mod peers;
 mod topics;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
 use id_proto::{
@@ -18,10 +14,11 @@ use id_proto::{
     NextDial, PeerEntry, SignedAnnouncement, Source, Statement, Word, iroh_base::PublicKey,
 };
 
-use self::{presence::PresenceSnapshot, topics::TopicSnapshot};
+use self::topics::TopicSnapshot;
 use super::{
     ConfiguredPeers, Entry, Share, Stats,
-    liveness::{healer::LostPeer, suspicions::SuspicionCounts},
+    liveness::suspicions::SuspicionCounts,
+    peers::{Record, Records, Redial},
     table::{
         Dialled,
         budgets::{Budget, Budgets, author_rate},
@@ -186,11 +183,14 @@ pub(crate) struct Knowledge {
     pub(super) budgets: Budgets,
     pub(super) n_introducers: usize,
     pub(super) tombstones: TombstoneSnapshot,
-    pub(super) missing: BTreeMap<PublicKey, LostPeer>,
     pub(super) refusals: Arc<Refusals>,
     pub(super) dials: DialTimes,
     pub(crate) suspicions: SuspicionCounts,
-    pub(crate) presence: PresenceSnapshot,
+    pub(super) records: Arc<Records>,
+    /// Whether a table has arrived since the last isolation, and no other is needed.
+    pub(super) has_joined: bool,
+    pub(super) has_ever_synced: bool,
+    pub(super) neighbour_limit: Option<PublicKey>,
     pub(super) tags: TagSnapshot,
     /// Another node with this node's key.
     pub(crate) duplicate: Option<Duplicate>,
@@ -226,18 +226,20 @@ impl View {
     pub fn explain(&self, peer: &PublicKey, now: Duration) -> Explanation<SignedAnnouncement> {
         let known = &self.knowledge;
         let entry = self.entry(peer);
-        let missing = known.missing.get(peer).filter(|missing| {
+        let record = known.records.get(peer);
+        let missing = record.and_then(Record::search).filter(|missing| {
             let is_silent = entry.is_none_or(|entry| entry.is_overdue(now));
             is_silent && now < missing.since + RECONNECT.lost_for
         });
         let gone = known.tombstones.get(peer).filter(|gone| now < gone.until);
         let refused = known.refusals.last(peer);
         let own = (*peer == self.own.node_id).then(|| own_entry(self.own.clone()));
-        let held =
-            entry.or(missing.map(|it| &it.entry)).or_else(|| Some(&self.absent(peer)?.entry));
+        let last =
+            record.filter(|it| missing.is_some() || it.absent().is_some()).map(Record::entry);
+        let held = entry.or(last);
         // Without an entry, the sender of the last refused statement stands in for the introducer.
         let by = entry.map(|it| it.introducer).or_else(|| refused?.by).filter(|by| by != peer);
-        let of_lost = missing.and_then(|it| it.last_dial.or(it.entry.last_dial));
+        let of_lost = missing.and_then(|it| it.last_dial.or(last?.last_dial));
         let dials = [of_lost, entry.and_then(|it| it.last_dial), gone.and_then(|it| it.last_dial)];
         let last_dial = dials.into_iter().flatten().max_by_key(|it| it.at);
         Explanation {
@@ -300,7 +302,7 @@ impl View {
         &self,
         peer: &PublicKey,
         entry: Option<&Arc<Entry>>,
-        missing: Option<&LostPeer>,
+        missing: Option<&Redial>,
         now: Duration,
     ) -> Option<NextDial> {
         let dials = &self.knowledge.dials;

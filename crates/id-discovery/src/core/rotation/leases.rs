@@ -17,7 +17,7 @@ impl Leases {
     /// Reviews the gone peers of `view`. `now` is the Unix time in seconds.
     pub(crate) fn of(view: &View, roster: &Roster, now: u64) -> Self {
         let mut leases = Self::default();
-        for peer in view.gone_unsorted().chain(view.retired()).map(|it| &it.entry.announcement) {
+        for peer in view.gone().chain(view.retired()).map(|it| &it.entry.announcement) {
             match roster.lease_end(&peer.node_id, peer.name.as_deref()) {
                 Some(end) if end <= now => leases.ended.push(peer.node_id),
                 end => leases.next_end = leases.next_end.into_iter().chain(end).min(),

@@ -236,7 +236,7 @@ impl Syncer {
         // operators are present.
         let is_here = |id: &PublicKey| *id == secrets.me() || view.entry(id).is_some();
         let has_operators = secrets.roster().is_some_and(|it| it.operators().iter().all(is_here));
-        let n_absent = if has_operators { 0 } else { view.n_absent() };
+        let n_absent = if has_operators { 0 } else { view.n_gone() };
         let peer_counts = PeerCounts { n_present, n_absent };
         self.schedule.observe(peer_counts, now, self.rng.random());
         let random = self.rng.random();
@@ -246,8 +246,7 @@ impl Syncer {
             let n = if secrets.revoking_roster().is_some() { 1 } else { n };
             self.wants_search = self.n_polls > 0
                 && secrets.revoking_roster().is_none()
-                && (view.gone_unsorted().any(|it| it.state.is_missing())
-                    || view.isolated && !self.remembered.is_empty());
+                && (view.has_missing() || view.isolated && !self.remembered.is_empty());
             self.poll_known(n, secrets, view, bootstrap);
         }
         let has_roster = secrets.roster().is_some();
@@ -314,9 +313,8 @@ impl Syncer {
     /// hear are preferred.
     fn poll_known(&mut self, n: usize, secrets: &Secrets, view: &View, bootstrap: &[EndpointAddr]) {
         // A newcomer's saved peers are those of its sponsor, whose keyring it has just received.
-        let is_newcomer = self.remembered.len() > LARGE
-            && view.n_absent() == 0
-            && view.awaited().next().is_none();
+        let is_newcomer =
+            self.remembered.len() > LARGE && view.n_gone() == 0 && view.awaited().next().is_none();
         let may_be_outdated = self.n_polls > 0 && view.isolated;
         let (is_current, has_roster) =
             (is_newcomer && !may_be_outdated, secrets.roster().is_some());
@@ -353,7 +351,7 @@ impl Syncer {
 
 /// Returns the gone and the present peers.
 fn known(view: &View) -> impl Iterator<Item = EndpointAddr> {
-    let gone = view.gone().into_iter().map(|peer| peer.entry.node_id());
+    let gone = view.gone().map(|peer| peer.entry.node_id());
     gone.chain(view.entries.iter().map(|entry| entry.node_id())).map(Into::into)
 }
 
@@ -398,7 +396,7 @@ mod tests {
         let facts = OwnFacts { name: None, blob_count: 0, addrs: Vec::new() };
         let (mut members, _) =
             Membership::new(key(0), MembershipConfig::new(&network), facts, 0, now);
-        let lost = (2..6).map(|seed| (signed(seed), PeerState::Lost, Duration::ZERO));
+        let lost = (2..6).map(|seed| (signed(seed), PeerState::Lost.into(), Duration::ZERO));
         members.begin_with_known(lost.collect(), true, now);
         let entries = responder(signed(0), vec![signed(1)]).view.borrow().entries.clone();
         let view = View { entries, isolated: false, ..members.view() };

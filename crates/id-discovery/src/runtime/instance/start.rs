@@ -7,7 +7,7 @@ use std::{
 };
 
 use id_client::AddressPolicy;
-use id_proto::{NetworkTag, PeerState, SignedAnnouncement, Tags, iroh_base::EndpointAddr};
+use id_proto::{NetworkTag, SignedAnnouncement, Tags, iroh_base::EndpointAddr};
 use iroh::Endpoint;
 use tokio::{
     sync::{mpsc, watch},
@@ -24,7 +24,8 @@ use crate::{
         Counts, Role,
         keyring::Restrictions,
         membership::{
-            Checkpoints, Membership, MembershipConfig, OwnFacts, TopicPlan, floor_without_record,
+            Checkpoints, Membership, MembershipConfig, OwnFacts, SavedPeer, TopicPlan,
+            floor_without_record,
         },
         overlay::{Core, Input},
     },
@@ -302,11 +303,7 @@ fn remembered_peers(config: &NodeConfig, options: &StartOptions) -> Vec<SignedAn
 }
 
 /// Returns the saved peers of the last run, with their state and its age.
-fn known_peers(
-    config: &NodeConfig,
-    options: &StartOptions,
-    unix: Duration,
-) -> Vec<(SignedAnnouncement, PeerState, Duration)> {
+fn known_peers(config: &NodeConfig, options: &StartOptions, unix: Duration) -> Vec<SavedPeer> {
     let known = config.data_dir.iter().flat_map(|dir| dir.known_of(&options.tags));
     known.map(|(peer, state, since)| (peer, state, unix.saturating_sub(since))).collect()
 }

@@ -423,6 +423,6 @@ impl RotationTask {
 /// Returns the peers that have announced themselves under a secret, including departed ones.
 fn known_in(view: &View, tag: NetworkTag) -> BTreeSet<PublicKey> {
     let present = view.entries.iter().filter(|it| view.entry_in(tag, &it.node_id()).is_some());
-    let gone = view.gone_unsorted().map(|it| &it.entry).filter(|it| it.tag() == tag);
+    let gone = view.gone().map(|it| it.entry).filter(|it| it.tag() == tag);
     present.chain(gone).map(|it| it.node_id()).collect()
 }

@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use id_proto::{NetworkTag, PeerState, SignedAnnouncement, TagSet, limits::MAX_SIGNED_LEN};
+use id_proto::{NetworkTag, SignedAnnouncement, TagSet, limits::MAX_SIGNED_LEN};
 
 use super::files::{Verified, load_list, verify_checksum, with_checksum};
+use crate::core::membership::{SavedPeer, SavedState};
 
 /// Maximum number of peers in the file. Origin: this covers the maximum number of departed peers,
 /// and as many live ones.
@@ -18,36 +19,32 @@ const SECTION: &str = "network";
 /// The value in an item's state field that marks the tag set of a gone peer. Earlier releases skip
 /// such items. The tag sets of live peers are not saved, because those peers serve them again.
 const TAG_SET: &str = "tags";
-/// The state name under which [`PeerState::Suspected`] is stored. In this file, it marks a peer
-/// that the node had not verified. Earlier releases skip this name, whereas they would show a peer
-/// under the usual name as lost.
-const UNVERIFIED: &str = "unverified";
 const MAX_BODY_LEN: usize = MAX_KNOWN * (MAX_SIGNED_LEN + MAX_STATE_LEN);
 const MAX_LEN: u64 = (MAX_BODY_LEN + 64) as u64;
 /// The format version, the first byte after the checksum.
 const VERSION: u8 = 0;
 
 /// A peer, its state, and the Unix time at which that state began.
-pub(crate) type KnownPeer = (SignedAnnouncement, PeerState, Duration);
+pub(crate) type KnownPeer = SavedPeer;
 
 /// A peer and the network that saved it. After a secret change, a lost peer's last announcement
 /// still names the old network.
-pub(super) type SavedPeer = (NetworkTag, KnownPeer);
+pub(super) type NetworkPeer = (NetworkTag, KnownPeer);
 
-pub(super) fn load(path: &Path, verified: &Verified<'_>) -> Vec<SavedPeer> {
+pub(super) fn load(path: &Path, verified: &Verified<'_>) -> Vec<NetworkPeer> {
     load_list(path, MAX_LEN, |bytes| decode_saved(bytes, verified))
 }
 
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) fn encode<'a>(
-    known: impl Iterator<Item = (&'a SignedAnnouncement, PeerState, Duration)>,
+    known: impl Iterator<Item = (&'a SignedAnnouncement, SavedState, Duration)>,
 ) -> Vec<u8> {
     encode_saved(known.map(|peer| (peer.0.network_tag, peer)))
 }
 
 /// Encodes peers, each with the network that saves it. The first ones are kept if not all fit.
 pub(super) fn encode_saved<'a>(
-    known: impl Iterator<Item = (NetworkTag, (&'a SignedAnnouncement, PeerState, Duration))>,
+    known: impl Iterator<Item = (NetworkTag, (&'a SignedAnnouncement, SavedState, Duration))>,
 ) -> Vec<u8> {
     let mut sections = BTreeMap::<Option<NetworkTag>, Vec<_>>::new();
     let mut n_items = 0;
@@ -62,12 +59,13 @@ pub(super) fn encode_saved<'a>(
     let mut body = vec![VERSION];
     for (network, peers) in &sections {
         let section = network.iter().map(|network| (SECTION, 0, &network.0[..]));
-        let peers = peers.iter().map(|(it, state, at)| (name_of(*state), at.as_secs(), it.bytes()));
+        let peers = peers.iter().map(|(it, state, at)| (state.name(), at.as_secs(), it.bytes()));
         for item in section.chain(peers) {
             body = postcard::to_extend(&item, body).expect("it encodes into memory");
         }
     }
-    let gone = sections.values().flatten().filter(|(_, state, _)| !state.is_present());
+    let gone =
+        sections.values().flatten().filter(|(_, state, _)| matches!(state, SavedState::Gone(_)));
     let sets = gone.filter_map(|(peer, ..)| peer.tag_set());
     for set in sets.take(MAX_KNOWN.saturating_sub(n_items)) {
         // Earlier releases reject a longer file.
@@ -79,14 +77,6 @@ pub(super) fn encode_saved<'a>(
     with_checksum(&body)
 }
 
-fn name_of(state: PeerState) -> &'static str {
-    if state == PeerState::Suspected { UNVERIFIED } else { state.as_str() }
-}
-
-fn state_of(name: &str) -> Option<PeerState> {
-    if name == UNVERIFIED { Some(PeerState::Suspected) } else { PeerState::from_name(name) }
-}
-
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<KnownPeer>> {
     Some(decode_saved(bytes, &Verified::default())?.into_iter().map(|(_, peer)| peer).collect())
@@ -94,9 +84,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<KnownPeer>> {
 
 /// Decodes the file, skipping peers with invalid signatures or unknown states. Returns `None` if it
 /// is corrupt.
-fn decode_saved(bytes: &[u8], verified: &Verified<'_>) -> Option<Vec<SavedPeer>> {
+fn decode_saved(bytes: &[u8], verified: &Verified<'_>) -> Option<Vec<NetworkPeer>> {
     let (version, mut rest) = verify_checksum(bytes)?.split_first()?;
-    let (mut known, mut sets) = (Vec::<SavedPeer>::new(), BTreeMap::new());
+    let (mut known, mut sets) = (Vec::<NetworkPeer>::new(), BTreeMap::new());
     let (mut n_items, mut section) = (0, None);
     while !rest.is_empty() {
         let (item, tail) = postcard::take_from_bytes::<(&str, u64, &[u8])>(rest).ok()?;
@@ -108,7 +98,7 @@ fn decode_saved(bytes: &[u8], verified: &Verified<'_>) -> Option<Vec<SavedPeer>>
         if state == TAG_SET {
             sets.extend(TagSet::decode(original).map(|set| (set.digest(), set)));
         }
-        if let Some((peer, state)) = verified.decode(original).zip(state_of(state)) {
+        if let Some((peer, state)) = verified.decode(original).zip(SavedState::from_name(state)) {
             let network = section.unwrap_or(peer.network_tag);
             known.push((network, (peer, state, Duration::from_secs(since))));
         }
@@ -125,7 +115,7 @@ fn decode_saved(bytes: &[u8], verified: &Verified<'_>) -> Option<Vec<SavedPeer>>
 
 #[cfg(test)]
 mod tests {
-    use id_proto::{Network, PeerAnnouncement, Tags, iroh_base::SecretKey};
+    use id_proto::{Network, PeerAnnouncement, PeerState, Tags, iroh_base::SecretKey};
 
     use super::*;
 
@@ -148,7 +138,10 @@ mod tests {
     #[test]
     fn round_trip_keeps_state_and_time() {
         let since = Duration::from_secs(1_800_000_000);
-        let known = [(peer(1), PeerState::Here, since), (peer(2), PeerState::Left, since * 2)];
+        let known = [
+            (peer(1), SavedState::Present, since),
+            (peer(2), SavedState::Gone(PeerState::Left), since * 2),
+        ];
         let file = encode(known.iter().map(|(peer, state, since)| (peer, *state, *since)));
         assert_eq!(decode(&file).unwrap(), known);
         assert_eq!(decode(&encode([].into_iter())), Some(Vec::new()));
@@ -156,7 +149,7 @@ mod tests {
 
     #[test]
     fn earlier_releases_skip_unverified_peers() {
-        let known = [(peer(1), PeerState::Suspected, Duration::ZERO)];
+        let known = [(peer(1), SavedState::Unverified, Duration::ZERO)];
         let file = encode(known.iter().map(|(peer, state, since)| (peer, *state, *since)));
         assert_eq!(decode(&file).unwrap(), known);
         let body = &verify_checksum(&file).unwrap()[1..];
@@ -172,14 +165,20 @@ mod tests {
             SignedAnnouncement::sign_tagged(peer(1).statement().clone(), &tags, &key).unwrap();
         let file = |state, n| encode(std::iter::repeat_n((&peer, state, Duration::ZERO), n));
         let has_set = |state| decode(&file(state, 1)).unwrap()[0].0.missing_tags().is_none();
-        assert_eq!([PeerState::Lost, PeerState::Here].map(has_set), [true, false]);
-        assert!(file(PeerState::Lost, 1000).len() as u64 <= MAX_LEN);
+        assert_eq!(
+            [SavedState::Gone(PeerState::Lost), SavedState::Present].map(has_set),
+            [true, false]
+        );
+        assert!(file(SavedState::Gone(PeerState::Lost), 1000).len() as u64 <= MAX_LEN);
     }
 
     #[test]
     fn section_counts_towards_the_limit() {
         let (peer, network) = (peer(1), NetworkTag([7; 16]));
-        let many = std::iter::repeat_n((network, (&peer, PeerState::Lost, Duration::ZERO)), 9999);
+        let many = std::iter::repeat_n(
+            (network, (&peer, SavedState::Gone(PeerState::Lost), Duration::ZERO)),
+            9999,
+        );
         let file = encode_saved(many);
         let mut rest = &verify_checksum(&file).unwrap()[1..];
         let mut n_items = 0;
@@ -191,7 +190,8 @@ mod tests {
 
     #[test]
     fn corrupt_file_and_later_version_are_rejected() {
-        let file = encode([(&peer(1), PeerState::Lost, Duration::ZERO)].into_iter());
+        let file =
+            encode([(&peer(1), SavedState::Gone(PeerState::Lost), Duration::ZERO)].into_iter());
         assert_eq!(decode(&file[..file.len() - 1]), None);
         assert_eq!(decode(&with_checksum(&[VERSION + 1])), None);
         // A length prefix that exceeds the file.

@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
-use id_proto::{NetworkTag, PeerState, SignedAnnouncement};
+use id_proto::{NetworkTag, SignedAnnouncement};
 
 use super::{DataDir, DataDirError, KNOWN, files, known, known::KnownPeer};
+use crate::core::membership::SavedState;
 
 /// The peers that each network last saved or loaded.
 #[derive(Debug, Default)]
@@ -53,7 +54,7 @@ impl DataDir {
     pub(crate) fn save_known_of<'a>(
         &self,
         tag: NetworkTag,
-        known: impl Iterator<Item = (&'a SignedAnnouncement, PeerState, Duration)>,
+        known: impl Iterator<Item = (&'a SignedAnnouncement, SavedState, Duration)>,
     ) -> Result<(), DataDirError> {
         let known = known.take(known::MAX_KNOWN);
         let known = known.map(|(peer, state, since)| (peer.clone(), state, since)).collect();
@@ -102,7 +103,7 @@ fn interleave<'a, T: 'a>(lists: impl Iterator<Item = &'a Vec<T>>) -> impl Iterat
 
 #[cfg(test)]
 mod tests {
-    use id_proto::{Network, PeerAnnouncement, iroh_base::SecretKey};
+    use id_proto::{Network, PeerAnnouncement, PeerState, iroh_base::SecretKey};
 
     use super::*;
 
@@ -130,8 +131,10 @@ mod tests {
         let [old, new, other] =
             ["old", "new", "other"].map(|secret| Network::derive("office", secret).unwrap());
         let since = Duration::from_secs(7);
-        let known =
-            [(peer(1, &new), PeerState::Here, since), (peer(2, &old), PeerState::Lost, since)];
+        let known = [
+            (peer(1, &new), SavedState::Present, since),
+            (peer(2, &old), SavedState::Gone(PeerState::Lost), since),
+        ];
         let data = DataDir::open(dir.path()).unwrap();
         let saved = known.iter().rev().map(|(peer, state, since)| (peer, *state, *since));
         data.save_known_of(new.tag(), saved).unwrap();
@@ -147,7 +150,7 @@ mod tests {
         let data = DataDir::open(dir.path()).unwrap();
         data.save_peers_of(old.tag(), many(&old)).unwrap();
         data.save_peers_of(new.tag(), many(&new)).unwrap();
-        let gone = [(peer(1, &old), PeerState::Lost, Duration::from_secs(7))];
+        let gone = [(peer(1, &old), SavedState::Gone(PeerState::Lost), Duration::from_secs(7))];
         let saved = gone.iter().map(|(peer, state, since)| (peer, *state, *since));
         data.save_known_of(old.tag(), saved).unwrap();
         drop(data);

@@ -296,7 +296,7 @@ impl Membership {
     /// Renews this node's watchers, and finds the peers that have none.
     fn scan(&mut self, now: Now) {
         let (me, prefix) = (IdPrefix::from(&self.me), |it: &Entry| IdPrefix::from(&it.node_id()));
-        let alive = self.presence.reachable(&self.table);
+        let alive = self.peers.reachable(&self.table);
         let alive: Vec<_> =
             alive.filter(|it| !self.suspicions.is_suspect(&it.node_id())).cloned().collect();
         let copies =
@@ -314,7 +314,7 @@ impl Membership {
         // With a partial table, live peers would look unwatched. An observer does not challenge
         // them either, since its recalls reach no peer.
         let can_judge = self.config.verify_gap.is_some()
-            && self.presence.has_synced()
+            && self.peers.has_synced()
             && !self.syncs.is_partial()
             && !self.table.is_full()
             && !self.is_resuming();
@@ -358,7 +358,7 @@ impl Membership {
         // Behind NAT, few nodes can dial the peer. A node that has verified it, or has it
         // configured, probably can.
         let can_dial = self.configured.contains(&peer) || entry.verified.is_some();
-        let is_first = self.presence.is_out_of_reach(&peer)
+        let is_first = self.peers.is_out_of_reach(&peer)
             || self.suspicions.is_by(&self.me, &peer)
             || can_dial && !self.suspicions.is_suspect(&peer);
         // The first round usually confirms a witnessed suspicion, so later rounds wait longer.

@@ -7,7 +7,9 @@ use id_proto::{NetworkTag, iroh_base::PublicKey};
 use crate::core::{
     failure_detector::{FailureTimeout, Findings, LinkCounters},
     interface::TopicOutput,
-    membership::{Membership, Now, Output, TableStatus, neighbours::Silence},
+    membership::{
+        Membership, Now, Output, TableStatus, neighbours::Silence, sync::digests::Coverage,
+    },
 };
 
 /// How long a node may still list long-dead peers after a pause or an isolation, in steps. Origin:
@@ -30,7 +32,7 @@ impl Membership {
     /// Returns the interval at which to call [`Self::on_links`], or `None` if the node has no peer
     /// to lose. A lone node then does not wake up for polls.
     pub(crate) fn poll_interval(&self) -> Option<Duration> {
-        let has_peers = !self.neighbours().is_empty() || self.presence.has_reachable(&self.table);
+        let has_peers = !self.neighbours().is_empty() || self.peers.has_reachable(&self.table);
         (self.is_in_topic() && has_peers).then(|| self.detector.timeout().poll_interval())
     }
 
@@ -76,7 +78,17 @@ impl Membership {
         let step = self.detector.timeout().step().mul_f64(self.detector.health().slowdown());
         let is_recovering = now < self.syncs.recovering_until;
         for topic in &self.topics {
-            let coverage = self.coverage_of(topic, now);
+            let coverage = match () {
+                () if topic.is_removed
+                    || self.topics.len() > 1 && topic.n_peers < self.table.len() =>
+                {
+                    Coverage::Partial
+                }
+                () if !self.is_isolated() && self.peers.can_witness(self.syncs.resumed_at, now) => {
+                    Coverage::Whole
+                }
+                () => Coverage::Unproven,
+            };
             let Some(digests) = self.syncs.digests.get_mut(&topic.tag) else { continue };
             (digests.is_recovering, digests.coverage) = (is_recovering, coverage);
             // In the topic of a removed secret, digests go only to peers that have not moved to a
@@ -214,11 +226,11 @@ impl Membership {
             if self.table.len() > 0 {
                 self.detector.on_isolated(now.mono);
             }
-            return self.presence.on_isolated(&self.table, &self.detector, now, &mut self.out);
+            return self.peers.on_isolated(&self.table, &self.detector, now, &mut self.out);
         }
-        self.detector.on_connected(self.presence.has_out_of_reach(), now.mono);
+        self.detector.on_connected(self.peers.has_out_of_reach(), now.mono);
         self.announcer.on_connected(now);
-        if self.presence.end_isolation(now.mono) {
+        if self.peers.end_isolation(now.mono) {
             // This node may have missed refutations while it was isolated, so it drops all
             // suspicions and challenges. A peer that is really dead is challenged again.
             let suspects: Vec<_> = self.suspicions.suspects().copied().collect();
@@ -227,16 +239,9 @@ impl Membership {
             self.syncs.digests.values_mut().for_each(|it| it.forget_coverage());
             self.announcer.overtake_stand_in(now);
             self.begin_recovery(now.mono);
-            if !self.presence.has_synced() {
+            if !self.peers.has_synced() {
                 self.syncs.want();
             }
-        }
-    }
-
-    /// Records a sign of life, and reports the peer as back if it was out of reach.
-    pub(in crate::core::membership) fn on_sign_of_life(&mut self, peer: &PublicKey) {
-        if self.presence.is_out_of_reach(peer) {
-            self.transition(peer, |this| this.presence.on_alive(peer));
         }
     }
 }

@@ -8,7 +8,6 @@ use id_proto::{Suspicion, iroh_base::PublicKey};
 use crate::core::{
     failure_detector::{FailureTimeout, LocalHealth, MAX_DELAY_STEPS, PeakDelay},
     make_room,
-    membership::Moment,
 };
 
 /// How many independent accusers make a failure certain. Origin: three of five neighbours do not
@@ -96,11 +95,6 @@ impl Suspicions {
         &self,
     ) -> impl Iterator<Item = (PublicKey, PublicKey)> {
         self.suspects.iter().flat_map(|(peer, it)| it.by.keys().map(|by| (*by, *peer)))
-    }
-
-    /// Returns since when a suspect is in doubt.
-    pub(in crate::core::membership) fn doubted_at(&self, peer: &PublicKey) -> Option<Moment> {
-        self.suspects.get(peer).map(|it| Moment::at(it.doubted_at))
     }
 
     pub(in crate::core::membership) fn n_suspects(&self) -> usize {

@@ -117,7 +117,7 @@ impl Membership {
 
     /// Returns whether the table of `by` may be invented, and this node can serve without it.
     pub(crate) fn throttles_sync(&self, by: &PublicKey) -> bool {
-        !self.is_private() && self.presence.has_synced() && self.audits.credit(by) == 0
+        !self.is_private() && self.peers.has_synced() && self.audits.credit(by) == 0
     }
 
     /// Samples the table that is being read, and queues the dials that are due.

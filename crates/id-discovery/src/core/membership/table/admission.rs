@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    GossipMessage, IdRange, NetworkTag, SealedEntry, Signed, SignedLeave, Statement, Unverified,
+    GossipMessage, IdRange, NetworkTag, SealedEntry, Signed, Statement, Unverified,
     UnverifiedAnnouncement, UnverifiedLeave, iroh_base::PublicKey, limits,
 };
 
@@ -14,7 +14,6 @@ use super::decode_cache::verify;
 use super::{
     EvictionPriority,
     budgets::{Budget, author_rate},
-    record::State,
     refusals::Refused,
     release::Release,
 };
@@ -87,7 +86,7 @@ impl Membership {
         let verdict =
             self.admit_announcement(tag, entry.announcement, Provenance::Synced(by), age, now);
         self.count_listed(&by, &author, verdict);
-        self.out.changed |= self.presence.on_listed(&author);
+        self.out.changed |= self.peers.on_mention(&author, now.mono);
         match verdict {
             Verdict::Refused(_) if self.table.contains(&author) => {}
             Verdict::Refused(Refusal::Departed)
@@ -113,7 +112,7 @@ impl Membership {
         if !self.may_be_outdated(by) || self.table.len() > 4 * SMALL_TABLE {
             self.on_sign_of_life(peer);
         }
-        self.out.changed |= self.presence.on_listed(peer);
+        self.out.changed |= self.peers.on_mention(peer, self.last_event);
     }
 
     /// Returns whether the table of `by` may list long-dead peers. Its digest reports that, but a
@@ -122,7 +121,7 @@ impl Membership {
     /// exchange no digests.
     fn may_be_outdated(&self, by: &PublicKey) -> bool {
         self.syncs.is_recovering(by).unwrap_or_else(|| {
-            let entry = self.entry(by).or_else(|| self.presence.last_entry(by));
+            let entry = self.entry(by).or_else(|| self.peers.last_entry(by));
             self.config.verify_gap.is_some() && entry.is_some_and(|it| it.watchers.is_some())
         })
     }
@@ -132,7 +131,7 @@ impl Membership {
         sync.unlisted.remove(author);
         // Read the whole response while peers are out of reach, since even a known entry is a sign
         // of life.
-        sync.reads_all |= self.presence.has_out_of_reach();
+        sync.reads_all |= self.peers.has_out_of_reach();
         match verdict {
             Verdict::New => sync.n_added += 1,
             Verdict::Newer => {}
@@ -145,7 +144,7 @@ impl Membership {
     /// are rebroadcast, since nodes of earlier releases would fetch them only minutes later.
     fn on_fetched(&mut self, tag: NetworkTag, author: PublicKey, by: PublicKey, now: Now) {
         self.audits.on_added(by, author, now.mono);
-        let is_own_join = !self.presence.has_synced()
+        let is_own_join = !self.peers.has_synced()
             || self.neighbours.in_join_window(now.mono) && self.table.len() >= SMALL_TABLE;
         let is_merge =
             self.syncs.in_flight(&by).is_some_and(|it| it.is_merge && it.n_added <= SMALL_TABLE);
@@ -268,14 +267,14 @@ impl Membership {
             }
             if is_news {
                 this.on_refutation(author, heard_at, now);
-                this.presence.on_accepted(&entry, old.as_deref(), now.mono);
+                this.peers.on_announcement(&entry, old.as_deref(), now.mono);
             }
         });
         if is_doubtful && is_news {
             self.await_response(author, seq, Stage::Recall, now);
         }
         if !entry.is_overdue(now.mono) {
-            self.healer.found(&author);
+            self.peers.on_found(&author, now.mono);
         }
         match &old {
             Some(old) if !is_copy && self.neighbours.on_announced(old, &entry, now.mono) => {
@@ -340,10 +339,11 @@ impl Membership {
         let held = self.entry_in(tag, &author);
         let mut budget = held.map_or_else(|| self.tombstones.author(&author), |it| it.author);
         // Responses and refutations are exempt from the author's rate limit.
-        let state = self.record(&author).map(|record| record.state);
+        let tombstone = self.tombstones.get(&author).filter(|_| old.is_none()).map(|it| it.reason);
         let is_wanted = via.is_solicited()
             || self.challenges.awaits(&author)
-            || matches!(state, Some(State::Suspect | State::Dead));
+            || self.peers.is_suspect(&author)
+            || tombstone.is_some_and(|it| !matches!(it, Removal::Left { .. }));
         if !is_wanted && !budget.has(rate, now.mono) {
             return Err(Refusal::AuthorBudget);
         }
@@ -358,9 +358,9 @@ impl Membership {
         let is_old =
             age > 2 * limits::DEFAULT_FAILURE_TIMEOUT && !matches!(via, Provenance::Imported(_));
         let is_hearsay = via.introducer().is_some_and(|by| self.may_be_outdated(&by));
-        let is_gone = state >= Some(State::Dead)
-            || self.presence.was_lost_after(&author, heard)
-            || is_hearsay && self.presence.is_gone(&author);
+        let is_gone = tombstone.is_some()
+            || self.peers.was_lost_after(&author, heard)
+            || is_hearsay && self.peers.is_gone(&author);
         if is_gone && is_old && Release::of(&announcement) == Release::Watching {
             return Err(Refusal::Departed);
         }
@@ -462,6 +462,21 @@ impl Membership {
         self.check_precedence(tag, &author, claimed.seq())
     }
 
+    /// Checks that the peer's own statement with `seq` is newer than what this node holds. For a
+    /// listed peer, only the announcement in the same topic is compared, because earlier releases
+    /// number the statements of each topic separately.
+    fn check_precedence(&self, tag: NetworkTag, peer: &PublicKey, seq: u64) -> Result<(), Refusal> {
+        match self.table.contains(peer) {
+            true if self.entry_in(tag, peer).is_some_and(|it| it.announcement.seq >= seq) => {
+                Err(Refusal::NotNewer)
+            }
+            false if self.tombstones.get(peer).is_some_and(|it| it.seq >= seq) => {
+                Err(Refusal::Departed)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Checks the network, the author and the timestamp of a statement that has arrived under the
     /// secret with this tag. The statement must carry the same tag: tags are public, so a node
     /// could otherwise make statements for a topic whose secret it lacks.
@@ -499,7 +514,7 @@ impl Membership {
             Err(Refusal::Expired) if self.misses_leave(&author, seq) => {
                 self.check_precedence(tag, &author, seq)
             }
-            Err(Refusal::Expired) if self.leave_after(&author, 0).is_some() => {
+            Err(Refusal::Expired) if self.peers.leave_after(&author, 0).is_some() => {
                 Err(Refusal::Departed)
             }
             checked => checked,
@@ -509,17 +524,6 @@ impl Membership {
             Ok(_) => {}
             Err(refusal) => self.refuse(author, seq, Provenance::Gossip(from), refusal, now),
         }
-    }
-
-    pub(in crate::core::membership) fn on_left(&mut self, leave: SignedLeave, now: Now) {
-        let (peer, seq) = (leave.node_id, leave.seq);
-        if self.table.contains(&peer) {
-            self.remove(peer, Removal::Left { seq }, now);
-        } else {
-            self.tombstones.remember_stranger(peer, seq, now);
-        }
-        self.healer.on_left(peer);
-        self.keep_leave(leave, now);
     }
 
     /// Handles an announcement in this node's name, and returns the reason for refusing it.

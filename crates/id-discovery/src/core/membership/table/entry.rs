@@ -1,4 +1,4 @@
-//! This node's record of one peer.
+//! A listed peer's announcement, and how this node has come by it.
 
 use std::time::Duration;
 
@@ -164,6 +164,13 @@ impl Entry {
     /// Returns the failure timeout that the peer asks for.
     pub(in crate::core::membership) fn timeout(&self) -> FailureTimeout {
         FailureTimeout::new(Duration::from_millis(self.timeout_millis.into())).unwrap_or_default()
+    }
+
+    /// Estimates the last sign of life of a peer that came into doubt at `doubted_at`. Its
+    /// neighbours have heard it until shortly before, which is later than its last announcement.
+    pub(in crate::core::membership) fn last_sign_of_life(&self, doubted_at: Moment) -> Moment {
+        let detection = self.timeout().step() + self.timeout().silence();
+        self.heard.max(Moment::before(doubted_at.mono(), detection))
     }
 
     /// Returns whether the peer is hidden from applications until its tags arrive.

@@ -240,8 +240,8 @@ fn denying_a_gone_peer_changes_the_view() {
     world.node.begin_with_known(Vec::new(), true, world.now);
     world.meet(&mut peer);
     world.hear_leave(&peer.leave(world.now));
-    assert_eq!(world.node.view().gone().len(), 1);
+    assert_eq!(world.node.view().n_gone(), 1);
     world.node.out.changed = false;
     world.node.on_access_changed(Arc::new(deny([&peer.id()])), world.now);
-    assert!(world.node.out.changed && world.node.view().gone().is_empty());
+    assert!(world.node.out.changed && world.node.view().n_gone() == 0);
 }

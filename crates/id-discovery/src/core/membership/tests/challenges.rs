@@ -37,7 +37,7 @@ fn unwatched_peer_that_responds_stays_and_is_recalled_ever_less_often() {
             n_recalls += 1;
             announce_unwatched(&mut world, &mut peer);
         }
-        assert!(world.node.alive_seq(&peer.id()).is_some());
+        assert!(world.has(&peer) && !world.node.peers.is_suspect(&peer.id()));
     }
     assert!((8..=12).contains(&n_recalls), "{n_recalls} recalls in an hour");
 }

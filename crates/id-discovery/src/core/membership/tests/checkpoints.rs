@@ -74,5 +74,5 @@ fn failed_save_is_repeated() {
 fn last_checkpoint_has_the_end_of_the_run() {
     let (world, ..) = saved();
     let (_, state, at) = Checkpoint::last(&world.node, world.now).known.remove(0);
-    assert_eq!((state, at), (PeerState::Here, world.now.unix));
+    assert_eq!((state, at), (PeerState::Here.into(), world.now.unix));
 }

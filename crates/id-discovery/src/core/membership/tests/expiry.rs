@@ -293,7 +293,8 @@ fn lost_permanent_member_is_listed_until_it_is_forgotten() {
     let (mut world, mut member, mut guest) = (World::settled(), Peer::new(1), Peer::new(2));
     let network = id_proto::Network::derive("office", "s").unwrap();
     let roster = crate::core::roster::Roster::found(&network, member.id(), &secret(9), 0).unwrap();
-    let lost = |peer: &mut Peer| (peer.announce(world.now), PeerState::Lost, secs(100 * 3600));
+    let lost =
+        |peer: &mut Peer| (peer.announce(world.now), PeerState::Lost.into(), secs(100 * 3600));
     let known = vec![lost(&mut member), lost(&mut guest)];
     world.node.reserve_names(roster.reserved_names(), world.now);
     world.node.begin_with_known(known, true, world.now);
@@ -307,7 +308,7 @@ fn lost_permanent_member_is_listed_until_it_is_forgotten() {
 fn gone_peer_retention_survives_a_restart() {
     const HOUR: Duration = secs(3600);
     let (mut world, mut peer) = (World::settled(), Peer::new(1));
-    let known = vec![(peer.announce(world.now), PeerState::Lost, 100 * HOUR)];
+    let known = vec![(peer.announce(world.now), PeerState::Lost.into(), 100 * HOUR)];
     world.node.begin_with_known(known, true, world.now);
     world.node.remember_gone(101 * HOUR, world.now);
     world.run_for(HOUR / 2);

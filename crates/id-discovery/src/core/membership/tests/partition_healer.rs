@@ -7,7 +7,7 @@ use id_proto::iroh_base::PublicKey;
 
 use super::fixture::{Peer, World, announced, asked_for_table, effects_of, probed, secs};
 use crate::core::{
-    membership::{DialReason, Effect, Event, SyncEnd, liveness::healer::MAX_LOST},
+    membership::{DialReason, Effect, Event, SyncEnd, peers::MAX_LOST},
     roster::ReservedNames,
     timings::RECONNECT,
 };

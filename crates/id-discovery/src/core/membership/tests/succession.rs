@@ -47,8 +47,8 @@ fn lose(world: &mut World, accusers: &mut [Peer], peer: &Peer) {
 }
 
 fn state(world: &mut World, seed: u16) -> Option<PeerState> {
-    let gone = world.node.view().gone();
-    gone.iter().find(|it| it.entry.node_id() == Peer::new(seed).id()).map(|it| it.state)
+    let view = world.node.view();
+    view.gone().find(|it| it.entry.node_id() == Peer::new(seed).id()).map(|it| it.state)
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn restart_distinguishes_successor_from_known_namesake() {
     for (saved, expected) in [(&[OLD][..], PeerState::Replaced), (&[OLD, NEW], PeerState::Lost)] {
         let mut world = World::new();
         let known = saved.iter().map(|seed| as_pod(&mut Peer::new(*seed), &world));
-        let known = known.map(|it| (it, PeerState::Here, Duration::ZERO)).collect();
+        let known = known.map(|it| (it, PeerState::Here.into(), Duration::ZERO)).collect();
         world.node.begin_with_known(known, true, world.now);
         assert_eq!(world.node.view().awaited().count(), saved.len());
         let neighbour = world.neighbour();

@@ -309,7 +309,11 @@ fn each_secret_shows_its_own_announcements() {
     let tags = |secret, knows_former: bool| {
         let part = view.under(tag(secret), |_| knows_former).unwrap();
         assert_eq!(part.own.network_tag, tag(secret));
-        let all = part.entries.iter().cloned().chain(part.gone().into_iter().map(|it| it.entry));
+        let all = part
+            .entries
+            .iter()
+            .cloned()
+            .chain(Vec::from_iter(part.gone().map(|it| it.entry.clone())));
         let n_old = all.clone().filter(|it| it.tag() == tag("old")).count();
         (n_old, all.count() - n_old)
     };

@@ -109,8 +109,7 @@ impl View {
         let neighbours: Vec<_> = self.neighbours.iter().filter(is_visible).copied().collect();
         let mut knowledge = self.knowledge.clone();
         knowledge.topics.clear();
-        knowledge.presence.retain(is_shown);
-        knowledge.missing.retain(|_, it| is_shown(&it.entry));
+        knowledge.records.conceal(is_shown);
         let introducers = self.introducers.iter().filter(|it| is_listed(&it.share.introducer));
         Some(Arc::new(Self {
             own: topic.own.clone(),

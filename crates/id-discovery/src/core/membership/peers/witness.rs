@@ -1,0 +1,85 @@
+//! Lets a neighbour's table decide about the peers that a node [awaits](super::wait).
+//!
+//! A neighbour in a private network is a *witness* if it has had no fault itself, and reaches at
+//! least as many peers as this node misses. The small side of a partition is therefore none.
+//!
+//! A witness settles a missing peer only if that peer had a link to a node that is present. The
+//! witness has also lost the peers whose only path led through this node, such as a hub's spokes,
+//! and these are about to return.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use id_proto::{IdPrefix, iroh_base::PublicKey};
+
+use super::{Evidence, Peers, REUNION_TIME, wait::Testimony};
+use crate::core::membership::{Entry, Table};
+
+impl Peers {
+    /// Returns whether this node can be a witness, if its last pause or isolation ended at
+    /// `resumed_at`.
+    pub(in crate::core::membership) fn can_witness(
+        &self,
+        resumed_at: Duration,
+        now: Duration,
+    ) -> bool {
+        // The table of a node that has only just joined may be a copy of the asking node's. If another
+        // lost peer than that node has just returned, a partition is healing, and more will follow.
+        self.is_private
+            && now >= resumed_at.max(self.returns[0]) + REUNION_TIME
+            && self.has_joined()
+            && !self.has_out_of_reach()
+            && self.awaited(now).next().is_none()
+    }
+
+    /// Applies a witness's table, all of which is in `table`. Returns whether a wait has changed.
+    pub(in crate::core::membership) fn on_witness(
+        &mut self,
+        table: &Table,
+        is_large: bool,
+        now: Duration,
+    ) -> bool {
+        let testimonies: Vec<_> = {
+            let is_linked = self.linked_to_present(table);
+            let testimony = |it| if is_linked(it) { Testimony::Gone } else { Testimony::Unreached };
+            self.awaited(now).map(|it| (*it, testimony(it))).collect()
+        };
+        let mut has_changed = false;
+        for (peer, testimony) in testimonies {
+            if self.move_wait(&peer, Evidence::Testimony(testimony), now) {
+                has_changed = true;
+                if testimony == Testimony::Gone {
+                    self.hurry_recalls(is_large, now);
+                }
+            }
+        }
+        has_changed
+    }
+
+    /// Records that a neighbour may list peers under a removed secret, such as those whose last
+    /// entry `lags`. Returns whether a wait has changed.
+    pub(in crate::core::membership) fn on_partial_table(
+        &mut self,
+        lags: impl Fn(&Entry) -> bool,
+        now: Duration,
+    ) -> bool {
+        let lagging = self.awaited(now).filter(|it| self.last_entry(it).is_some_and(&lags));
+        let mut has_changed = false;
+        for peer in lagging.copied().collect::<Vec<_>>() {
+            has_changed |= self.move_wait(&peer, Evidence::Testimony(Testimony::MayLag), now);
+        }
+        has_changed
+    }
+
+    /// Returns a predicate that selects the missing peers that have named a present peer as their
+    /// watcher, or that a present peer names.
+    fn linked_to_present(&self, table: &Table) -> impl Fn(&PublicKey) -> bool {
+        let present = || self.reachable(table);
+        let ids: BTreeSet<_> = present().map(|it| IdPrefix::from(&it.node_id())).collect();
+        let named: BTreeSet<_> =
+            present().flat_map(|it| it.watchers.unwrap_or_default().iter()).collect();
+        move |peer| {
+            let watchers = self.get(peer).and_then(|it| it.entry().watchers).unwrap_or_default();
+            named.contains(&peer.into()) || watchers.iter().any(|it| ids.contains(&it))
+        }
+    }
+}

@@ -1,0 +1,3 @@
+//! Passes each component its inputs, and performs its decisions. Nothing here has state of its own.
+
+mod peers;
