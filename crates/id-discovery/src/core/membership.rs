@@ -7,20 +7,21 @@
 //!
 //! | module | decides |
 //! |---|---|
+//! | `peers` | the state of each known peer, and its events, waits and redials |
+//! | `liveness` | which peers are suspected, challenged and removed |
 //! | `announce` | what this node signs, and when |
-//! | `table` | which statements are accepted, and which peers are stored |
-//! | `liveness` | which peers are suspected, challenged, removed and redialled |
 //! | `sync` | when a neighbour's table is fetched |
+//! | `table` | which statements are accepted, and which peers are stored |
 //! | `dials` | when a dial starts, and which budget is charged for it |
 //! | `tags` | which large tags are fetched and held |
 //! | `topics` | in which secret's topic a statement is sent, and in which it is accepted |
 //! | `restart` | which of these activities are suspended while a large network restarts |
 //! | `checkpoint` | when the peers are saved for the next run |
-//! | `view` | which state is shown for each peer |
+//! | `view` | what readers get |
 //!
-//! [`Membership`] connects the components: `topology` handles changes of the `neighbours`, and
-//! `facade` the calls of the overlay and the runtime. A method that needs the private state of a
-//! component is defined in that component's module.
+//! The first four know nothing of a [`Membership`], which connects them in `wiring`. `topology`
+//! handles changes of the `neighbours`, `facade` the calls of the overlay and the runtime, and
+//! `adapter` the released interface.
 //!
 //! Terms used in these modules:
 //!
@@ -52,7 +53,7 @@ mod topology;
 pub(crate) mod view;
 mod wiring;
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
 use id_proto::{
@@ -84,10 +85,10 @@ pub(crate) use self::{
     topics::{Links, TopicPlan},
 };
 use self::{
-    announce::{Announcer, Audience, jitter},
+    announce::{Announcer, jitter},
     dials::{Dials, configured::ConfiguredPeers, verifier::Verifier},
     event::Removal,
-    liveness::{challenges::Challenges, suspicions::Suspicions},
+    liveness::Liveness,
     neighbours::Neighbours,
     outbox::Outbox,
     peers::{Peers, RetryPriority},
@@ -105,7 +106,6 @@ use self::{
 };
 use crate::core::{
     AccessList,
-    failure_detector::FailureDetector,
     interface::{Input, Output},
     roster::ReservedNames,
 };
@@ -133,9 +133,7 @@ pub struct Membership {
     peers: Peers,
     neighbours: Neighbours,
     configured: ConfiguredPeers,
-    detector: FailureDetector,
-    suspicions: Suspicions,
-    challenges: Challenges,
+    liveness: Liveness,
     dials: Dials,
     /// When to look for stale peers and expired state next.
     next_sweep: Duration,
@@ -146,9 +144,6 @@ pub struct Membership {
     tags: TagSets,
     restart: Option<Restart>,
     out: Outbox,
-    /// The period from the start of this node's last stall until the messages that were buffered
-    /// during the stall have been read.
-    stall: Range<Duration>,
     /// The time of the last event, which is also the time of views.
     last_event: Duration,
 }
@@ -197,14 +192,11 @@ impl Membership {
             peers: Peers::default(),
             neighbours: Neighbours::default(),
             configured: ConfiguredPeers::new(config.configured.clone()),
-            detector: FailureDetector::default(),
-            suspicions: Suspicions::default(),
-            challenges: Challenges::default(),
+            liveness: Liveness::new(me),
             dials: Dials::default(),
             next_sweep: now.mono + config.sweep_interval(),
             verifier: Verifier::new(config.verify_gap, seed, now.mono),
             syncs: Syncs::new(config.sync_gap, config.verify_gap.is_some(), jitter::of_node(&me)),
-            stall: Range::default(),
             budgets: Budgets::new(config.max_entries),
             audits: Audits::new(audit_seed.into()),
             tags: TagSets::new(me),
@@ -270,15 +262,11 @@ impl Membership {
         if self.announcer.is_leaving() {
             return sweep;
         }
-        let health = self.detector.health();
-        let sync = self.next_sync().map(|(due, _)| due);
+        let health = self.liveness.health();
+        let sync = self.next_sync().map(|it| it.due);
         let verification = self.verifier.due(&self.table).filter(|_| !self.is_isolated());
         let verification = verification.map(|due| due.max(health.optional_dial_at()));
-        let challenge = self.challenges.due().map(|due| due.max(health.overloaded_until()));
-        let doubt = [self.suspicions.due(), challenge, self.peers.recalls_due()]
-            .into_iter()
-            .flatten()
-            .min();
+        let doubt = self.liveness.due().into_iter().chain(self.peers.recalls_due()).min();
         let doubt = doubt.filter(|_| self.neighbours.hears_any());
         let dial = self.next_dial(self.last_event).map(|(due, _)| due);
         let others =
@@ -295,7 +283,7 @@ impl Membership {
             self.sweep(now);
         }
         self.expire_tags(now);
-        self.observe_presence(now);
+        self.observe_isolation(now);
         // Another announcement would undo the leave.
         if self.announcer.is_leaving() {
             return;
@@ -305,72 +293,35 @@ impl Membership {
         // An isolated node cannot tell a peer's failure from its own, so it runs no failure
         // detection.
         if self.neighbours.hears_any() {
-            self.resolve_suspicions(now);
-            self.run_challenges(now);
+            self.detect_failures(now);
             self.recall_lost(now);
         }
-        self.announcer.n_expected = self.restart.as_ref().map_or(0, |it| it.n_peers);
-        self.announcer.poll(&self.table, self.audience(), now, &mut self.out);
-        for topic in &self.topics {
-            let own = self.announcer.broadcast_in(topic.tag).seq;
-            let own = self.announcer.forwarder().is_none().then_some(own);
-            self.syncs.set_digest(topic.tag, topic.digest.replace(&self.me, None, own), now.mono);
-        }
-        if let Some((_, peer)) = self.next_sync().filter(|(due, _)| now.mono >= *due) {
-            self.syncs.start(self.topic_to_sync(&peer, now.mono), peer, &self.table, now.mono);
-            self.detector.on_optional_dial(now.mono);
-            self.out.stats.syncs += 1;
-            self.out.push(Output::SyncFrom(peer));
-        }
-        self.audit(now);
-        if now.mono >= self.detector.health().optional_dial_at() {
+        self.announce(now);
+        self.sync(now.mono);
+        if now.mono >= self.liveness.health().optional_dial_at() {
             self.verify(now);
         }
         self.run_dials(now.mono);
     }
 
-    /// Returns the next sync's time and source. Under heavy packet loss, syncs are postponed unless
-    /// they complete this node's join or merge two partitions.
-    fn next_sync(&self) -> Option<(Duration, PublicKey)> {
-        let optional_at =
-            self.peers.has_synced().then(|| self.detector.health().optional_dial_at());
-        let differing = self.differing().map(|(due, peer, _)| (due, peer));
-        let next = self.syncs.next(
-            &self.neighbours,
-            &self.table,
-            differing,
-            optional_at.unwrap_or_default(),
-        );
-        next.map(|(due, source)| (due.max(self.sync_allowed_at()), source))
-    }
-
-    /// Returns each neighbour whose digest of an accepted topic differs from this node's, with the
-    /// time to sync from it and the topic.
-    fn differing(&self) -> impl Iterator<Item = (Duration, PublicKey, NetworkTag)> {
-        let surge_ends_at = self.syncs.surge.until();
-        self.topics.iter().filter(|it| !it.is_removed).flat_map(move |topic| {
-            // In a large network, gossip delivers most announcements of a new topic, so the sync
-            // waits for the end of the surge.
-            let from = topic.filling_until.filter(|_| self.is_large()).map(|_| surge_ends_at);
-
-            let differing = self.syncs.digests[&topic.tag].differing(surge_ends_at);
-
-            differing.map(move |(due, peer)| (due.max(from.unwrap_or_default()), peer, topic.tag))
-        })
-    }
-
-    fn topic_to_sync(&self, source: &PublicKey, now: Duration) -> NetworkTag {
-        let differing = self.differing().find(|(due, peer, _)| peer == source && now >= *due);
-        let known = differing.map(|(.., tag)| tag).or_else(|| self.link_to(source));
-        known.unwrap_or_else(|| self.topics_to_link(source)[0])
-    }
-
-    fn audience(&self) -> Audience {
-        match (self.is_isolated(), self.neighbours().is_empty()) {
-            (false, _) => Audience::Responsive,
-            (true, false) => Audience::Silent,
-            (true, true) => Audience::Nobody,
+    /// Expires old state, and queues stale peers for a probe.
+    fn sweep(&mut self, now: Now) {
+        self.next_sweep = now.mono + self.config.sweep_interval();
+        self.peers.end_redials(|_| true, now.mono);
+        self.tombstones.expire(now);
+        self.expire_copies(now);
+        self.budgets.expire(now.mono);
+        self.audits.expire(now.mono);
+        self.syncs.expire(now.mono);
+        self.liveness.expire(now.mono);
+        self.out.changed |= self.peers.expire(&self.names, now.mono)
+            | self.neighbours.expire(now.mono)
+            | self.announcer.duplicates.expire(now.mono);
+        let stale = self.table.iter().filter(|it| self.is_stale(it, now.mono));
+        for peer in stale.map(|it| it.node_id()).collect::<Vec<_>>() {
+            self.queue_probe(peer, DialReason::Stale, now.mono);
         }
+        self.prune_dials(now);
     }
 
     /// Returns how [`Membership::view`] would differ from the last view.

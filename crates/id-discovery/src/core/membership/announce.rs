@@ -1,11 +1,14 @@
 //! Signs this node's announcements, suspicions and leave.
 //!
 //! `schedule` decides when the next announcement is due, `seq` numbers it, and `jitter` keeps nodes
-//! out of step. Each [topic](super::topics) gets its own signature, over the same sequence number.
+//! out of step. `watchers` chooses the neighbours that it names, and `signer` builds it. Each
+//! [topic](super::topics) gets its own signature, over the same sequence number.
 
 pub(super) mod jitter;
 pub(super) mod schedule;
 pub(super) mod seq;
+mod signer;
+mod watchers;
 
 use std::{num::NonZeroU64, ops::Range, time::Duration};
 
@@ -16,9 +19,13 @@ use id_proto::{
     limits,
 };
 
-use self::{schedule::AnnounceSchedule, seq::Seq};
+use self::{
+    schedule::AnnounceSchedule,
+    seq::Seq,
+    signer::{Signer, TopicFields, clamp_interval},
+};
 use super::{
-    Input, Membership, MembershipConfig, Now, Outbox, Table, Topic,
+    MembershipConfig, Now, Outbox, Table, Topic,
     statement::Recall,
     table::duplicate::{Duplicates, Response},
 };
@@ -99,16 +106,6 @@ struct TopicState {
     enter_at: Option<Duration>,
 }
 
-/// The contents of the next announcement that depend on its topic.
-#[derive(Debug, Clone, Copy)]
-struct TopicFields {
-    tag: NetworkTag,
-    /// The version of the network's keyring that this node holds.
-    keyring: Option<u64>,
-    /// `None` without gossip.
-    watchers: Option<Watchers>,
-}
-
 impl TopicState {
     fn new(fields: TopicFields, own: SignedAnnouncement) -> Self {
         Self { fields, last_broadcast: own.clone(), named: own.watchers(), own, enter_at: None }
@@ -180,31 +177,8 @@ impl Announcer {
         &self.in_topic(tag).last_broadcast
     }
 
-    pub(super) fn named(&self, tag: NetworkTag) -> Option<Watchers> {
-        self.in_topic(tag).named
-    }
-
-    /// Returns whether an announcement in any topic names `peer` as a watcher.
-    pub(super) fn has_named(&self, peer: &PublicKey) -> bool {
-        self.per_topic.iter().any(|it| it.named.is_some_and(|named| named.contains(peer)))
-    }
-
-    /// Sets the watchers that the next announcement in a topic names.
-    pub(super) fn set_watchers(&mut self, tag: NetworkTag, watchers: Watchers) {
-        if let Some(named) = self.in_topic_mut(tag).and_then(|it| it.fields.watchers.as_mut()) {
-            *named = watchers;
-        }
-    }
-
-    pub(super) fn set_all_watchers(&mut self, watchers: Watchers) {
-        self.per_topic
-            .iter_mut()
-            .flat_map(|it| &mut it.fields.watchers)
-            .for_each(|it| *it = watchers);
-    }
-
     /// Signs the first announcement for a new topic. It reports the keyring as unsaved until
-    /// [`Membership::set_keyring`] sets a version.
+    /// [`Self::set_keyring`] sets a version.
     pub(super) fn enter_topic(
         &mut self,
         tag: NetworkTag,
@@ -253,10 +227,6 @@ impl Announcer {
         self.schedule.resume_by(at);
     }
 
-    pub(super) fn announce_by(&mut self, at: Duration) {
-        self.schedule.want(at);
-    }
-
     /// Returns whether this node must respond to a recall of its announcement `seq`. It need not if
     /// it has just broadcast a newer announcement, which may have crossed the recall in transit.
     pub(super) fn needs_recall_response(&self, tag: NetworkTag, seq: u64, now: Duration) -> bool {
@@ -301,6 +271,12 @@ impl Announcer {
     /// key while the peers did not hear this node.
     pub(super) fn overtake_stand_in(&mut self, now: Now) {
         self.seq.follow_clock(now.mono);
+    }
+
+    /// Responds to a recall.
+    pub(super) fn on_recalled(&mut self, now: Now) {
+        self.overtake_stand_in(now);
+        self.refute(now);
     }
 
     /// Schedules an announcement that refutes a suspicion.
@@ -373,21 +349,20 @@ impl Announcer {
         clamp_interval(self.min_interval.max(Duration::from_secs(by_budget)).max(by_timeout))
     }
 
-    /// Broadcasts a suspicion of `peer` in the topics of `subjects`, and returns the first one.
+    /// Broadcasts a suspicion of `peer` in the topics of `subjects`.
     pub(super) fn suspect(
         &mut self,
         peer: PublicKey,
         subjects: &Subjects,
         now: Now,
         out: &mut Outbox,
-    ) -> Suspicion {
+    ) {
         let seq = self.seq.next(now, out);
         for draft in self.drafts(peer, subjects, seq, now) {
             let signed = SignedSuspicion::sign(draft, &self.signer.key).expect("in bounds");
             out.broadcast(signed.network_tag, GossipMessage::suspect(&signed), true);
         }
         out.suspicions.raised += 1;
-        self.drafts(peer, subjects, seq, now).next().expect("a peer may be in the topic in use")
     }
 
     /// Broadcasts the retraction of a suspicion.
@@ -508,136 +483,82 @@ impl Announcer {
         self.schedule.hold(Duration::ZERO);
         self.refute(now);
     }
-}
 
-impl Membership {
     /// Handles the notice that `by` has forwarded this node's join. Delays the first announcement
-    /// until the node has neighbours other than `by`. A restarted node is not delayed, because
-    /// peers may suspect it.
-    pub(crate) fn on_forwarded(&mut self, by: PublicKey, now: Duration) {
-        let has_run = self.lost().next().is_some() && !self.peers.is_first_run();
-        let is_new = !has_run && self.announcer.schedule.last_sent().is_none();
-        if is_new && self.announcer.forwarder.is_none() && self.restart.is_none() {
-            self.announcer.forwarder = Some(by);
-            self.syncs.surge.on_own_join(now);
-            self.announcer.schedule.defer(now + 2 * SURGE.join);
+    /// until the node has neighbours other than `by`, unless it was sent or delayed already. Returns
+    /// whether it has done so.
+    pub(super) fn on_forwarded(&mut self, by: PublicKey, now: Duration) -> bool {
+        let is_first = self.schedule.last_sent().is_none() && self.forwarder.is_none();
+        if is_first {
+            self.forwarder = Some(by);
+            self.schedule.defer(now + 2 * SURGE.join);
         }
+        is_first
     }
 
-    pub(crate) fn announces_relay(&self) -> bool {
-        self.announcer.signer.facts.addrs.iter().any(TransportAddr::is_relay)
+    pub(super) fn announces_relay(&self) -> bool {
+        self.signer.facts.addrs.iter().any(TransportAddr::is_relay)
     }
 
-    /// Replaces the announced tags.
-    pub(crate) fn set_tags(&mut self, tags: Tags, now: Now) {
-        self.tags.retire(self.announcer.own());
-        if std::mem::replace(&mut self.announcer.signer.tags, tags) != self.announcer.signer.tags {
-            self.announcer.schedule.on_change(now);
-            if self.is_private() {
-                self.announcer.schedule.expedite(now);
+    /// Replaces the announced tags. A private network gets the change sooner.
+    pub(super) fn set_tags(&mut self, tags: Tags, is_private: bool, now: Now) {
+        if std::mem::replace(&mut self.signer.tags, tags) != self.signer.tags {
+            self.schedule.on_change(now);
+            if is_private {
+                self.schedule.expedite(now);
             }
         }
-        self.take(Input::Tick, now);
     }
 
     /// Sets the tags before the first broadcast, without scheduling another one.
-    pub(crate) fn begin_with_tags(&mut self, tags: Tags, now: Now) {
+    pub(super) fn begin_with_tags(
+        &mut self,
+        tags: Tags,
+        table: &Table,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         if !tags.is_empty() {
-            self.announcer.signer.tags = tags;
-            self.announcer.renew(&self.table, now, &mut self.out);
+            self.signer.tags = tags;
+            self.renew(table, now, out);
         }
     }
 
     /// Returns the newest keyring version that this node announces.
-    pub(crate) fn keyring(&self) -> Option<u64> {
-        self.announcer.per_topic.iter().filter_map(|it| it.fields.keyring).max()
+    pub(super) fn keyring(&self) -> Option<u64> {
+        self.per_topic.iter().filter_map(|it| it.fields.keyring).max()
     }
 
-    /// Sets the keyring version to announce in each topic. Peers rate-limit each author, so a
-    /// change triggers a broadcast only if `is_news` is set or the keyring has just been saved.
-    pub(crate) fn set_keyring(
+    /// Sets the keyring version to announce in a topic. Peers rate-limit each author, so a change
+    /// triggers a broadcast only if `is_news` is set or the keyring has just been saved.
+    pub(super) fn set_keyring(
         &mut self,
-        version: impl Fn(NetworkTag) -> Option<u64>,
+        topic: &Topic,
+        version: Option<u64>,
         is_news: bool,
+        table: &Table,
         now: Now,
+        out: &mut Outbox,
     ) {
-        let announcer = &mut self.announcer;
-        for at in 0..announcer.per_topic.len() {
-            let state = &mut announcer.per_topic[at];
-            let new = version(state.fields.tag);
-            let before = std::mem::replace(&mut state.fields.keyring, new);
-            if before != new && before == Some(Keyring::UNSAVED) {
-                // Sign at once, so that queries show the keyring as saved. Existing neighbours need
-                // a broadcast too, unless one is scheduled.
-                let (tag, is_sent) = (state.fields.tag, state.enter_at.is_none());
-                announcer.sign(at..at + 1, &self.table, now, &mut self.out);
-                if is_sent && !self.topics[at].neighbours.is_empty() {
-                    announcer.announce_in(tag, now.mono);
-                }
-            } else if before != new && is_news {
-                announcer.schedule.on_change(now);
-            }
-        }
-        self.take(Input::Tick, now);
-    }
-
-    /// Sets and announces this node's failure timeout.
-    pub(crate) fn set_failure_timeout(&mut self, timeout: FailureTimeout, now: Now) {
-        self.detector.set_timeout(timeout);
-        if std::mem::replace(&mut self.announcer.signer.timeout, timeout) != timeout {
-            self.announcer.schedule.on_change(now);
-        }
-    }
-}
-
-/// Clamps an interval to the range that the protocol allows.
-fn clamp_interval(interval: Duration) -> Duration {
-    let (min, max) = limits::INTERVAL_SECS.into_inner();
-    interval.clamp(Duration::from_secs(min.into()), Duration::from_secs(max.into()))
-}
-
-/// The key, and the contents of the next announcement that all topics share.
-#[derive(Debug)]
-struct Signer {
-    key: SecretKey,
-    agent: String,
-    facts: OwnFacts,
-    tags: Tags,
-    timeout: FailureTimeout,
-}
-
-impl Signer {
-    /// Signs an announcement. Omits addresses that do not fit or that the protocol cannot encode.
-    fn sign(
-        &self,
-        fields: TopicFields,
-        interval: Duration,
-        seq: u64,
-        now: Now,
-    ) -> SignedAnnouncement {
-        let interval = clamp_interval(interval);
-        let (Self { tags, key, .. }, TopicFields { tag, keyring, watchers }) = (self, fields);
-        let timeout = self.timeout.get();
-        let sign =
-            |it| SignedAnnouncement::sign_with_watchers(it, tags, keyring, timeout, watchers, key);
-        let mut announcement = PeerAnnouncement {
-            node_id: self.key.public(),
-            name: self.facts.name.clone(),
-            blob_count: self.facts.blob_count,
-            timestamp_secs: now.unix.as_secs(),
-            seq,
-            network_tag: tag,
-            // Rounded up, so that peers do not expect the next announcement too early.
-            interval_secs: interval.as_secs() as u32 + u32::from(interval.subsec_nanos() > 0),
-            addrs: Vec::new(),
-            agent: self.agent.clone(),
+        let Some(at) = self.per_topic.iter().position(|it| it.fields.tag == topic.tag) else {
+            return;
         };
-        for addr in &self.facts.addrs {
-            announcement.addrs.push(addr.clone());
-            if sign(announcement.clone()).is_err() {
-                announcement.addrs.pop();
+        let before = std::mem::replace(&mut self.per_topic[at].fields.keyring, version);
+        if before != version && before == Some(Keyring::UNSAVED) {
+            // Sign at once, so that queries show the keyring as saved. Existing neighbours need a
+            // broadcast too, unless one is scheduled.
+            self.sign(at..at + 1, table, now, out);
+            if !self.is_entering(topic.tag) && !topic.neighbours.is_empty() {
+                self.announce_in(topic.tag, now.mono);
             }
+        } else if before != version && is_news {
+            self.schedule.on_change(now);
         }
-        sign(announcement).expect("name, agent and tags were checked before")
+    }
+
+    pub(super) fn set_failure_timeout(&mut self, timeout: FailureTimeout, now: Now) {
+        if std::mem::replace(&mut self.signer.timeout, timeout) != timeout {
+            self.schedule.on_change(now);
+        }
     }
 }

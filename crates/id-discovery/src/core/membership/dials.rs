@@ -8,8 +8,10 @@
 //! arises while a dial is in flight, that dial's result serves both.
 //!
 //! `verifier` chooses the unverified peers to dial, and `configured` holds the bootstrap peers.
+//! `results` handles the end of a dial.
 
 pub(super) mod configured;
+mod results;
 pub(super) mod verifier;
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
@@ -96,12 +98,13 @@ impl Dials {
 
 impl Membership {
     /// Queues a probe of a peer in the table, unless it is queued for this reason.
-    pub(super) fn queue_probe(&mut self, entry: &Entry, reason: DialReason, due: Duration) {
-        let key = (reason, entry.node_id());
+    pub(super) fn queue_probe(&mut self, peer: PublicKey, reason: DialReason, due: Duration) {
+        let Some(entry) = self.table.get(&peer) else { return };
+        let key = (reason, peer);
         // In a private network, a challenge's dial is not charged: if it had to wait for a budget,
         // the challenge would fail. Challenges have their own rate limit.
         let is_real = self.is_certain(entry)
-            || self.access.vouches_for(&key.1)
+            || self.access.vouches_for(&peer)
             || reason == DialReason::Challenged && self.is_private();
         let payer = (!is_real || reason == DialReason::Unverified).then_some(entry.introducer);
         if !self.dials.queue.places().contains_key(&key) {
@@ -115,7 +118,7 @@ impl Membership {
         let probes = self.dials.in_flight.values().filter(|dial| dial.is_probe());
         let has_slot = probes.count() < self.config.max_probes;
         let [redial_at, slow_redial_at] = [self.dials.next_redial, self.dials.next_slow_redial]
-            .map(|at| at.max(self.detector.health().overloaded_until()));
+            .map(|at| at.max(self.liveness.health().overloaded_until()));
         let allowed = self.dials.queue.heads().filter_map(|(due, limit, key)| {
             let (due, tokens) = match limit {
                 Limit::Probe(..) if !has_slot => return None,
@@ -127,6 +130,17 @@ impl Membership {
             (tokens > 0).then_some((due.max(now), Reverse(tokens), limit, key))
         });
         allowed.min().map(|(due, .., key)| (due, key))
+    }
+
+    /// Dials an unverified peer, if one is due.
+    pub(super) fn verify(&mut self, now: Now) {
+        let can_pay = |by: &PublicKey| self.budgets.has(by, Budget::Dial, now.mono);
+        if !self.is_isolated()
+            && let Some(entry) = self.verifier.poll(&mut self.table, can_pay, now.mono)
+        {
+            self.liveness.detector.on_optional_dial(now.mono);
+            self.queue_probe(entry.node_id(), DialReason::Unverified, now.mono);
+        }
     }
 
     /// Starts the dials that are due.
@@ -152,7 +166,11 @@ impl Membership {
                 // The dial in flight has a short timeout, and may have sent its last packet before
                 // the peer returned. Wait for it to end, and then dial again.
                 _ if self.dial_timeout(&peer).is_some() => {
-                    self.dials.queue.insert(key, limit, now + self.step_of(&peer) / 4);
+                    self.dials.queue.insert(
+                        key,
+                        limit,
+                        now + self.liveness.step_of(&peer, &self.table) / 4,
+                    );
                 }
                 Limit::Probe(_, payer) => {
                     self.out.stats.verifications += u64::from(reason == DialReason::Unverified);
@@ -196,7 +214,7 @@ impl Membership {
     ) -> Option<&Entry> {
         let entry = self.entry(&peer).filter(|_| !self.is_isolated());
         match reason {
-            DialReason::Challenged => entry.filter(|_| self.challenges.awaits(&peer)),
+            DialReason::Challenged => entry.filter(|_| self.liveness.awaits(&peer)),
             DialReason::Stale => entry.filter(|it| self.is_stale(it, now)),
             // Without a dialable address, the dial would need an address lookup, which is too
             // costly for a peer that may be invented.
@@ -257,6 +275,17 @@ impl Membership {
         self.dial(addr, reason, now).is_brief |= is_brief;
     }
 
+    /// Returns whether this node, while isolated, should dial every peer in its table, because it
+    /// may be able to reach only a few. It does not in a public network, where strangers can
+    /// announce any address. Nor does it with a relay, which after an outage would have to carry
+    /// the dials of all its clients at once.
+    pub(crate) fn should_search_table(&self, now: Duration) -> bool {
+        self.is_large()
+            && self.is_private()
+            && self.relays.is_empty()
+            && now >= self.liveness.health().overloaded_until()
+    }
+
     /// Returns whether the peer has announced itself, and its last dial has had no response.
     pub(crate) fn has_timed_out(&self, peer: &PublicKey) -> bool {
         let last = self
@@ -272,7 +301,8 @@ impl Membership {
     /// Returns the timeout of the dial in flight, if it is shorter than usual.
     pub(crate) fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
         let Dial { reasons, is_brief, .. } = self.dials.in_flight.get(peer)?;
-        (*is_brief || reasons[0] == DialReason::Challenged).then(|| self.step_of(peer) * 3)
+        (*is_brief || reasons[0] == DialReason::Challenged)
+            .then(|| self.liveness.step_of(peer, &self.table) * 3)
     }
 
     /// Abandons the dials in flight after a change of path, so that peers can be dialled anew.

@@ -128,7 +128,7 @@ impl Membership {
 
     /// Returns whether the node postpones optional dials, because it lacks processor time.
     pub(crate) fn is_overloaded(&self, now: Duration) -> bool {
-        now < self.detector.health().overloaded_until()
+        now < self.liveness.health().overloaded_until()
     }
 
     pub(crate) fn is_leaving(&self) -> bool {
@@ -160,7 +160,7 @@ impl Membership {
         *peer == self.me
             || self.neighbours.contains(peer)
             || self.table.get(peer).is_some_and(|entry| entry.is_relayed(now))
-                && self.challenges.since(peer).is_none()
+                && !self.liveness.is_challenged(peer)
                 && !self.peers.is_out_of_reach(peer)
     }
 

@@ -52,7 +52,7 @@ impl Membership {
             |it: &mut Restart| 2 * n_entries > it.n_peers && 8 * self.table.len() <= it.n_peers;
         if self.restart.take_if(is_running).is_some() {
             self.announcer.stop_waiting(now);
-            self.challenges.on_change();
+            self.liveness.on_change();
         }
     }
 
@@ -102,7 +102,7 @@ impl Membership {
         let is_over =
             |it: &mut Restart| now >= it.until || is_calm && self.table.len() >= it.n_peers;
         if self.restart.take_if(is_over).is_some() {
-            self.challenges.on_change();
+            self.liveness.on_change();
         }
     }
 }

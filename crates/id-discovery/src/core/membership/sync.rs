@@ -5,20 +5,26 @@
 //! Its interval triples after each sync, up to [`PERIOD`]. Intervals below that apply only to
 //! neighbours that send no digests.
 //!
-//! `digests` notices the difference, this module starts the sync, and `audits` samples a table that
-//! exceeds its responder's quota.
+//! `digests` and `exchange` notice the difference, and this module starts the sync. `fetch` follows
+//! its response, and `audits` samples a table that exceeds its responder's quota.
 
 pub(super) mod audits;
 pub(super) mod digests;
+mod exchange;
+mod fetch;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     time::Duration,
 };
 
 use id_proto::{NetworkTag, iroh_base::PublicKey};
 
-use self::digests::{Digests, TableDigest};
+use self::{
+    digests::Digests,
+    fetch::{MAX_WASTED, Sync},
+};
 use super::{Neighbours, SyncEnd, Table, Topic};
 use crate::core::{Bucket, Rate, make_room, scale::Surge};
 
@@ -33,41 +39,25 @@ pub(super) const ABANDON_AFTER: Duration = Duration::from_secs(120);
 /// this module. Origin: that many entries take 20 kB, about twice as much as a handshake.
 pub(super) const SMALL_TABLE: usize = 64;
 
-/// A response is abandoned after this many useless entries, or after a quarter as many that exceed
-/// the responder's budget. Origin: this many entries take about a megabyte. The limit is needed
-/// because releases up to ec6c41b send their whole table.
-const MAX_WASTED: usize = 4096;
-
 /// The highest ordinary rate of new peers. Above it, gossip delivers only some of their
 /// announcements, so a sync is needed. Origin: this is five times the join rate of 50,000 peers
 /// that each stay for a day.
 const ORDINARY_JOIN_RATE: Rate = Rate { burst: 32, gap: Duration::from_millis(333) };
 
-/// The current or last sync.
-#[derive(Debug)]
-pub(super) struct Sync {
-    topic: NetworkTag,
-    source: PublicKey,
-    started_at: Duration,
-    pub(super) first_entry_at: Option<Duration>,
-    end: Option<SyncEnd>,
-    /// Whether the source may come from another partition.
-    pub(super) is_merge: bool,
-    /// Whether to keep reading the response, however many of its entries are already known.
-    pub(super) reads_all: bool,
-    pub(super) n_added: usize,
-    pub(super) n_known: usize,
-    pub(super) n_over_budget: usize,
-    /// The peers in this node's table that the source has not listed so far. It is filled only for
-    /// a source of an earlier release, which does not recall the peers that it has removed.
-    pub(super) unlisted: BTreeSet<PublicKey>,
+/// The nodes from which a table can be fetched.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sources<'a> {
+    pub(super) neighbours: &'a Neighbours,
+    pub(super) table: &'a Table,
+    pub(super) topics: &'a [Topic],
+    pub(super) is_large: bool,
 }
 
-impl Sync {
-    fn is_wanted(&self) -> bool {
-        self.n_over_budget < MAX_WASTED / 4
-            && (self.reads_all || self.n_known < MAX_WASTED + self.n_added)
-    }
+/// The next sync.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct NextSync {
+    pub(super) due: Duration,
+    pub(super) source: PublicKey,
 }
 
 #[derive(Debug, Default)]
@@ -79,11 +69,9 @@ pub(super) struct Syncs {
     /// The timer's deadline and its current interval.
     timer: Option<(Duration, Duration)>,
     arrivals: Bucket,
-    pub(super) digests: BTreeMap<NetworkTag, Digests>,
-    /// Until when this node may list long-dead peers, after a pause or an isolation.
-    pub(super) recovering_until: Duration,
-    /// When the last pause or isolation ended.
-    pub(super) resumed_at: Duration,
+    digests: BTreeMap<NetworkTag, Digests>,
+    /// The time after this node's last pause or isolation in which it may list long-dead peers.
+    recovery: Range<Duration>,
     pub(super) surge: Surge,
     /// Whether a sync is wanted from any source.
     is_wanted: bool,
@@ -110,54 +98,6 @@ impl Syncs {
     /// Requests a sync from any neighbour.
     pub(super) fn want(&mut self) {
         self.is_wanted = true;
-    }
-
-    pub(super) fn enter_topic(&mut self, tag: NetworkTag) {
-        self.digests.entry(tag).or_default();
-    }
-
-    /// Sets the digest of this node's announcements in a topic.
-    pub(super) fn set_digest(&mut self, tag: NetworkTag, digest: TableDigest, now: Duration) {
-        self.digests.entry(tag).or_default().set_own(digest, now);
-    }
-
-    /// Schedules a sync of a topic from a new neighbour for `at`. The neighbour's first digest
-    /// replaces that schedule.
-    pub(super) fn expect(&mut self, tag: NetworkTag, peer: PublicKey, at: Duration) {
-        self.digests.entry(tag).or_default().expect(peer, at);
-    }
-
-    /// Returns whether the peer says that it is recovering, if it has sent a digest on any link.
-    pub(super) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
-        self.digests.values().filter_map(|it| it.is_recovering(peer)).max()
-    }
-
-    /// Returns whether all neighbours that have sent a digest hold more announcements in a topic
-    /// than this node.
-    pub(super) fn is_behind(&self, tag: NetworkTag) -> bool {
-        self.digests.get(&tag).is_some_and(Digests::is_behind)
-    }
-
-    /// Returns whether this node holds all of the table of a [witness](super::peers) for
-    /// `n_missing` peers, and no other table is due.
-    pub(super) fn has_witness(
-        &self,
-        n_missing: usize,
-        topics: &[Topic],
-        neighbours: &Neighbours,
-    ) -> bool {
-        let is_witness_in = |topic: &Topic| {
-            let mut sizes =
-                self.digests.get(&topic.tag).into_iter().flat_map(|it| it.whole_tables());
-            sizes.any(|n| n > n_missing && n <= topic.n_peers + 1)
-        };
-        topics.iter().filter(|it| !it.is_removed).any(is_witness_in)
-            && !neighbours.heard().any(|it| self.is_pending(&it))
-    }
-
-    /// Returns whether a neighbour may list peers that its table in a topic omits.
-    pub(super) fn has_partial_table(&self) -> bool {
-        self.digests.values().any(Digests::has_partial)
     }
 
     /// Returns the topic of the current or last sync.
@@ -226,29 +166,9 @@ impl Syncs {
         self.last.as_ref().filter(|sync| sync.end.is_none()).map(|sync| sync.source)
     }
 
-    pub(super) fn in_flight(&mut self, source: &PublicKey) -> Option<&mut Sync> {
-        self.last.as_mut().filter(|sync| sync.end.is_none() && sync.source == *source)
-    }
-
-    /// Returns whether the rest of `by`'s response is worth reading.
-    pub(super) fn is_wanted(&self, by: &PublicKey) -> bool {
-        self.source() == Some(*by) && self.last.as_ref().is_some_and(Sync::is_wanted)
-    }
-
     /// Returns whether the table of this possible stranger is being fetched, or will be.
     pub(super) fn is_pending(&self, peer: &PublicKey) -> bool {
         self.source() == Some(*peer) || self.strangers.contains_key(peer)
-    }
-
-    /// Returns whether the last response exceeded the responder's budget.
-    pub(super) fn was_cut_short(&self) -> bool {
-        self.last.as_ref().is_some_and(|sync| sync.n_over_budget > 0)
-    }
-
-    /// Returns whether only a part of a longer table has arrived.
-    pub(super) fn is_partial(&self) -> bool {
-        let is_unfinished = |sync: &Sync| sync.n_added > 0 && sync.end != Some(SyncEnd::Complete);
-        self.was_cut_short() || self.last.as_ref().is_some_and(is_unfinished)
     }
 
     /// Records the end of a sync. If the whole response was read, returns the peers that the source
@@ -289,17 +209,13 @@ impl Syncs {
     }
 
     /// Returns the next sync's time and source. Optional ones wait until `optional_at`.
-    pub(super) fn next(
-        &self,
-        neighbours: &Neighbours,
-        table: &Table,
-        differing: impl Iterator<Item = (Duration, PublicKey)>,
-        optional_at: Duration,
-    ) -> Option<(Duration, PublicKey)> {
+    pub(super) fn next(&self, sources: Sources<'_>, optional_at: Duration) -> Option<NextSync> {
+        let Sources { neighbours, table, .. } = sources;
         let is_source =
             |peer: &PublicKey| neighbours.is_heard(peer) && !self.no_sources.contains_key(peer);
         let stranger = self.strangers.keys().copied().find(is_source);
         let (due, source) = stranger.map(|peer| (Duration::ZERO, peer)).or_else(|| {
+            let differing = self.differing(sources).map(|(due, peer, _)| (due, peer));
             let differing = differing.filter(|(_, peer)| is_source(peer));
             let (due, source) = differing.chain(self.next_in_turn(neighbours, table)).min()?;
             Some((due.max(optional_at), source))
@@ -310,7 +226,17 @@ impl Syncs {
             Some(_) if self.skips_next_gap && stranger.is_some() => last.started_at,
             Some(_) => last.started_at + self.gap * (1 << self.n_failures.min(5)),
         });
-        Some((due.max(free_at.unwrap_or_default()), source))
+        Some(NextSync { due: due.max(free_at.unwrap_or_default()), source })
+    }
+
+    /// Returns the topic in which a sync from `source` is due because of its digest, if there is one.
+    pub(super) fn differing_topic(
+        &self,
+        source: &PublicKey,
+        sources: Sources<'_>,
+        now: Duration,
+    ) -> Option<NetworkTag> {
+        self.differing(sources).find(|(due, peer, _)| peer == source && now >= *due).map(|it| it.2)
     }
 
     /// Returns the time and source of the next requested or timed sync. Neighbours take turns, so a

@@ -3,7 +3,7 @@
 //! Operations take logarithmic time unless documented otherwise.
 //!
 //! The submodules decide which statements enter the table. `admission` runs the cheap checks, and
-//! checks the sender's `budgets`, the signature, and the precedence over what is held.
+//! checks the sender's `budgets`, the `signatures`, and the precedence over what is held.
 //! `tombstones` keeps removed peers out, `refusals` records why statements were refused, and
 //! `duplicate` handles another node with this node's key. `copies` holds a peer's announcements
 //! under other secrets.
@@ -18,6 +18,7 @@ mod entry;
 mod index;
 pub(super) mod refusals;
 pub(super) mod release;
+mod signatures;
 pub(super) mod tombstones;
 
 use std::{

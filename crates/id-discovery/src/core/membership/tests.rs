@@ -7,6 +7,7 @@ mod budget;
 mod challenges;
 mod checkpoints;
 mod components;
+mod decisions;
 mod detection;
 mod duplicate;
 mod events;
@@ -70,14 +71,12 @@ impl Membership {
         let probes = self.dials.in_flight.values().filter(|dial| dial.is_probe());
         assert!(probes.count() <= self.config.max_probes);
         self.peers.check_invariants(&self.table);
-        let suspects = self.peers.suspects().map(|(peer, _)| peer);
-        assert!(suspects.eq(self.suspicions.suspects()));
-        self.suspicions.check_invariants();
+        self.liveness.check_invariants(&self.peers);
         assert!(self.neighbours.silent().all(|peer| self.neighbours.contains(peer)));
         for topic in &self.topics {
             let held = self.table.iter().filter_map(|it| self.entry_in(topic.tag, &it.node_id()));
             assert_eq!(held.clone().count(), topic.n_peers);
-            let alive = held.filter(|it| !self.suspicions.is_suspect(&it.node_id()));
+            let alive = held.filter(|it| !self.peers.is_suspect(&it.node_id()));
             let add = |digest: TableDigest, it: &Arc<Entry>| {
                 digest.replace(&it.node_id(), None, Some(it.announcement.seq))
             };

@@ -270,7 +270,7 @@ impl Membership {
             self.syncs.want();
         }
         self.out.changed = true;
-        self.challenges.on_change();
+        self.liveness.on_change();
     }
 
     fn enter_topic(&mut self, tag: NetworkTag, now: Now) -> Topic {
@@ -292,7 +292,7 @@ impl Membership {
             .for_each(|peer| self.on_neighbour_down(tag, peer, now));
         self.topics.pop();
         self.next_sweep = now.mono;
-        self.syncs.digests.remove(&tag);
+        self.syncs.leave_topic(tag);
         self.announcer.order_by(&self.topics);
     }
 
@@ -327,13 +327,13 @@ impl Membership {
             self.on_topic_progress(tag, now);
         }
         if self.table.contains(&peer) {
-            self.syncs.digests.entry(tag).or_default().await_catch_up(peer);
+            self.syncs.await_catch_up(tag, peer);
         }
         // Earlier releases send no digests.
         if self.syncs.is_recovering(&peer).is_none() {
             self.syncs.expect(tag, peer, now + 2 * SURGE.join);
         }
-        self.challenges.on_change();
+        self.liveness.on_change();
         self.out.changed = true;
     }
 
@@ -355,7 +355,7 @@ impl Membership {
                 is_calm && topic.n_peers >= self.table.len() && !topic.neighbours.is_empty();
             if topic.filling_until.take_if(|until| now >= *until || is_full).is_some() {
                 self.out.changed = true;
-                self.challenges.on_change();
+                self.liveness.on_change();
             }
         }
     }
@@ -371,7 +371,7 @@ impl Membership {
         let followed: Vec<_> = self.heard_in(self.tag()).collect();
         let is_abandoned = |topic: &Topic| {
             let n_gone = followed.iter().filter(|it| !topic.neighbours.contains(*it)).count();
-            n_gone > 0 && (2 * n_gone >= followed.len() || now < self.syncs.recovering_until)
+            n_gone > 0 && (2 * n_gone >= followed.len() || self.syncs.is_in_recovery(now))
         };
         let kept = self.topics.iter().filter(|it| !it.is_removed || !is_abandoned(it));
         let kept: Vec<_> = kept.map(|it| it.tag).collect();

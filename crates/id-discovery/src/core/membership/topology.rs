@@ -1,14 +1,11 @@
-//! Handlers for neighbour changes, new peers, finished syncs and configuration changes.
+//! Handlers for neighbour changes, new peers and configuration changes.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
 use id_proto::{NetworkTag, Source, iroh_base::PublicKey};
 
-use super::{
-    Entry, Membership, Now, Output, Removal, RetryPriority, SyncEnd,
-    liveness::challenges::STAGE_STEPS, sync::SMALL_TABLE,
-};
+use super::{Entry, Membership, Now, Output, Removal, RetryPriority};
 use crate::core::{AccessList, roster::ReservedNames, timings::SURGE};
 
 impl Membership {
@@ -36,13 +33,13 @@ impl Membership {
         // The peer's first announcement may arrive before this event.
         let is_new = self.table.get(&peer).is_some_and(|entry| {
             entry.is_self_introduced()
-                && entry.heard.age(now.mono) < self.detector.timeout().silence()
+                && entry.heard.age(now.mono) < self.liveness.timeout().silence()
         });
-        if self.challenges.since(&peer).is_some() || self.syncs.is_pending(&peer) {
+        if self.liveness.is_challenged(&peer) || self.syncs.is_pending(&peer) {
             // The new link may lead to suspects that have not received the suspicions of them, so
             // recall all suspects.
-            let suspects = self.suspicions.suspects().filter_map(|it| self.table.get(it));
-            self.challenges.recall(suspects, now);
+            let suspects = self.peers.suspects().filter_map(|(it, _)| self.table.get(it));
+            self.liveness.dispute_all(suspects, now.mono);
         }
         let is_missing = self.peers.is_sought(&peer) && !self.is_resuming();
         let is_unknown =
@@ -55,7 +52,7 @@ impl Membership {
             self.syncs.want_from(peer, now.mono);
         }
         self.peers.on_found(&peer, now.mono);
-        self.challenges.on_change();
+        self.liveness.on_change();
         self.out.changed |= self.neighbours.insert(peer);
         self.on_sign_of_life(&peer);
     }
@@ -77,14 +74,14 @@ impl Membership {
     /// Removes the link to `peer` in one topic. Returns whether no other remains.
     fn unlink(&mut self, tag: NetworkTag, peer: &PublicKey) -> bool {
         self.out.changed |= self.topic_mut(tag).is_some_and(|it| it.neighbours.remove(peer));
-        self.syncs.digests.get_mut(&tag).into_iter().for_each(|it| it.forget(peer));
-        self.challenges.on_change();
+        self.syncs.on_unlinked(tag, peer);
+        self.liveness.on_change();
         self.link_to(peer).is_none()
     }
 
     fn remove_neighbour(&mut self, peer: &PublicKey) {
         self.out.changed |= self.neighbours.remove(peer);
-        self.detector.forget(peer);
+        self.liveness.detector.forget(peer);
         self.syncs.neighbour_down(peer);
         if !self.configured.contains(peer) {
             self.table.unprotect(peer);
@@ -97,43 +94,6 @@ impl Membership {
         if self.is_large() {
             self.syncs.surge.on_new_peer(self.table.len(), now);
         }
-    }
-
-    pub(super) fn on_synced(&mut self, tag: NetworkTag, peer: PublicKey, end: SyncEnd, now: Now) {
-        // Challenge the peers that the source did not list, since it may have removed them.
-        // Recently heard peers are exempt: the source has probably not learned of them yet.
-        let recent = self.detector.timeout().step() * 5 * STAGE_STEPS;
-        let is_whole = self.syncs.is_wanted(&peer);
-        let unlisted = self.syncs.ended(peer, end, now.mono);
-        let unlisted = unlisted.iter().filter_map(|peer| self.table.get(peer));
-        let unlisted = unlisted.filter(|it| it.tag() == tag);
-        let doubtful = unlisted.filter(|it| it.heard.age(now.mono) >= recent);
-        self.challenges.recall(doubtful.take(SMALL_TABLE / 2), now);
-        self.challenges.on_change();
-        self.announcer.stop_waiting(now.mono + SURGE.join);
-        if end != SyncEnd::Failed {
-            self.out.changed |= self.peers.on_synced(now.mono);
-        }
-        if end == SyncEnd::Complete {
-            self.neighbours.count_table();
-            // The source has exhausted its budget for new peers. Sync from another neighbour, which
-            // has its own.
-            if self.syncs.was_cut_short() && self.neighbours.is_joining(now.mono) {
-                self.syncs.want();
-            }
-            // A small table may be that of a node that is still joining.
-            if self.table.len() >= SMALL_TABLE {
-                self.syncs.drop_strangers(|it| {
-                    self.table.get(it).is_some_and(|it| it.source == Source::Told(peer))
-                });
-            }
-            // This node dialled the peer, so the handshake verifies it.
-            self.mark_verified(peer, now);
-            if let Some(digests) = self.syncs.digests.get_mut(&tag).filter(|_| is_whole) {
-                digests.on_read(&peer);
-            }
-        }
-        self.consult_neighbours(now.mono);
     }
 
     /// Reports all entries again, since their dialable addresses may have changed.
@@ -190,7 +150,8 @@ impl Membership {
                 self.check_vouchers(&entry, now);
             }
         }
-        self.void_denied_suspicions(now);
+        let access = self.access.clone();
+        self.judge(now, |it, cx| it.void_denied_suspicions(&access, cx));
         // The first allow list needs no sync: it vouches for every peer that it admits, so none of
         // these was removed.
         old != self.access && (old.allow.is_some() || self.access.allow.is_none())

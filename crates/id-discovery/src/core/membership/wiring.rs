@@ -1,3 +1,6 @@
 //! Passes each component its inputs, and performs its decisions. Nothing here has state of its own.
 
+mod announce;
+mod liveness;
 mod peers;
+mod sync;

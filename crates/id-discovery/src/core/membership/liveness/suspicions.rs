@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use id_proto::{Suspicion, iroh_base::PublicKey};
+use id_proto::iroh_base::PublicKey;
 
 use crate::core::{
     failure_detector::{FailureTimeout, LocalHealth, MAX_DELAY_STEPS, PeakDelay},
@@ -24,6 +24,17 @@ const TWO_ACCUSERS_STEPS: f64 = 1.75;
 const MAX_SUSPECTS: usize = 4096;
 /// Maximum number of peers whose refutation delay is remembered. Origin: a guess; they take 80 kB.
 const MAX_HISTORIES: usize = 1024;
+
+/// One node's suspicion of a peer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Accusation {
+    pub(super) by: PublicKey,
+    /// The accuser's sequence number, which a retraction must exceed.
+    pub(super) seq: u64,
+    pub(super) peer: PublicKey,
+    /// The sequence number of the peer's last announcement that the accuser knows.
+    pub(super) known_seq: u64,
+}
 
 #[derive(Debug)]
 struct Suspect {
@@ -74,7 +85,7 @@ pub(crate) struct SuspicionCounts {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::core::membership) struct Suspicions {
+pub(super) struct Suspicions {
     suspects: BTreeMap<PublicKey, Suspect>,
     histories: BTreeMap<PublicKey, History>,
     /// When to compute the deadlines again: at the first one, or after a poll interval.
@@ -82,78 +93,75 @@ pub(in crate::core::membership) struct Suspicions {
 }
 
 impl Suspicions {
-    pub(in crate::core::membership) fn is_suspect(&self, peer: &PublicKey) -> bool {
+    pub(super) fn is_suspect(&self, peer: &PublicKey) -> bool {
         self.suspects.contains_key(peer)
     }
 
-    pub(in crate::core::membership) fn suspects(&self) -> impl Iterator<Item = &PublicKey> {
+    pub(super) fn suspects(&self) -> impl Iterator<Item = &PublicKey> {
         self.suspects.keys()
     }
 
     /// Returns each accuser with each of its suspects.
-    pub(in crate::core::membership) fn accusations(
-        &self,
-    ) -> impl Iterator<Item = (PublicKey, PublicKey)> {
+    pub(super) fn accusations(&self) -> impl Iterator<Item = (PublicKey, PublicKey)> {
         self.suspects.iter().flat_map(|(peer, it)| it.by.keys().map(|by| (*by, *peer)))
     }
 
-    pub(in crate::core::membership) fn n_suspects(&self) -> usize {
+    pub(super) fn n_suspects(&self) -> usize {
         self.suspects.len()
     }
 
     /// Returns whether `by` suspects the peer.
-    pub(in crate::core::membership) fn is_by(&self, by: &PublicKey, peer: &PublicKey) -> bool {
+    pub(super) fn is_by(&self, by: &PublicKey, peer: &PublicKey) -> bool {
         self.suspects.get(peer).is_some_and(|suspect| suspect.by.contains_key(by))
     }
 
     /// Returns whether further suspicions of the peer would change nothing.
-    pub(in crate::core::membership) fn is_certain(&self, peer: &PublicKey) -> bool {
+    pub(super) fn is_certain(&self, peer: &PublicKey) -> bool {
         self.suspects.get(peer).is_some_and(|suspect| suspect.by.len() >= ENOUGH_ACCUSERS)
     }
 
     /// Returns whether [`Self::note`] would ignore this suspicion.
-    pub(in crate::core::membership) fn is_redundant(&self, it: &Suspicion) -> bool {
-        self.is_certain(&it.suspect)
-            && self.covers(&it.suspect, it.suspect_seq)
-            && !self.is_by(&it.node_id, &it.suspect)
+    pub(super) fn is_redundant(&self, it: Accusation) -> bool {
+        self.is_certain(&it.peer)
+            && self.covers(&it.peer, it.known_seq)
+            && !self.is_by(&it.by, &it.peer)
     }
 
     /// Returns whether a second accuser or a failed dial has confirmed the suspicion, so that the
     /// peer is removed unless it refutes.
-    pub(in crate::core::membership) fn is_confirmed(&self, peer: &PublicKey) -> bool {
+    pub(super) fn is_confirmed(&self, peer: &PublicKey) -> bool {
         self.suspects.get(peer).is_some_and(|it| it.by.len() > 1 || it.is_unreachable)
     }
 
-    pub(in crate::core::membership) fn since(&self, peer: &PublicKey) -> Option<Duration> {
+    pub(super) fn since(&self, peer: &PublicKey) -> Option<Duration> {
         self.suspects.get(peer).map(|suspect| suspect.since)
     }
 
     /// Returns since when the peer is suspected, if the suspicion is witnessed: it came from a
     /// neighbour that saw the peer's link fail, and not from a failed challenge.
-    pub(in crate::core::membership) fn witnessed_at(&self, peer: &PublicKey) -> Option<Duration> {
+    pub(super) fn witnessed_at(&self, peer: &PublicKey) -> Option<Duration> {
         self.suspects.get(peer).filter(|it| it.is_witnessed()).map(|it| it.since)
     }
 
     /// Returns whether `seq` is the newest announcement that the peer's accusers claim to know.
-    pub(in crate::core::membership) fn covers(&self, peer: &PublicKey, seq: u64) -> bool {
+    pub(super) fn covers(&self, peer: &PublicKey, seq: u64) -> bool {
         self.suspects.get(peer).is_some_and(|suspect| suspect.seq == seq)
     }
 
-    pub(in crate::core::membership) fn note_unreachable(&mut self, peer: &PublicKey) {
+    pub(super) fn note_unreachable(&mut self, peer: &PublicKey) {
         if let Some(suspect) = self.suspects.get_mut(peer) {
             suspect.is_unreachable = true;
         }
     }
 
     /// Records a suspicion. Returns whether it is the first for this peer.
-    pub(in crate::core::membership) fn note(
+    pub(super) fn note(
         &mut self,
-        suspicion: &Suspicion,
+        Accusation { by, seq, peer, known_seq }: Accusation,
         doubted_at: Option<Duration>,
         timeout: FailureTimeout,
         now: Duration,
     ) -> bool {
-        let Suspicion { node_id: by, seq, suspect: peer, suspect_seq, .. } = *suspicion;
         let is_first = !self.is_suspect(&peer);
         if is_first && self.suspects.len() >= MAX_SUSPECTS {
             return false;
@@ -173,7 +181,7 @@ impl Suspicions {
             retracted_at: None,
         };
         let suspect = self.suspects.entry(peer).or_insert_with(new);
-        suspect.seq = suspect.seq.max(suspect_seq);
+        suspect.seq = suspect.seq.max(known_seq);
         if let Some(last) = suspect.by.get_mut(&by) {
             *last = seq.max(*last);
         } else if suspect.by.len() < ENOUGH_ACCUSERS {
@@ -184,23 +192,13 @@ impl Suspicions {
     }
 
     /// Returns whether a retraction with `seq` would withdraw a suspicion.
-    pub(in crate::core::membership) fn is_retractable(
-        &self,
-        peer: &PublicKey,
-        by: &PublicKey,
-        seq: u64,
-    ) -> bool {
+    pub(super) fn is_retractable(&self, peer: &PublicKey, by: &PublicKey, seq: u64) -> bool {
         self.suspects.get(peer).and_then(|it| it.by.get(by)).is_some_and(|last| *last < seq)
     }
 
     /// Withdraws the suspicion that `by` has raised. If `by` is the only accuser, changes nothing
     /// and returns `true`; the caller must then treat the suspicion as refuted.
-    pub(in crate::core::membership) fn retract(
-        &mut self,
-        peer: &PublicKey,
-        by: &PublicKey,
-        now: Duration,
-    ) -> bool {
+    pub(super) fn retract(&mut self, peer: &PublicKey, by: &PublicKey, now: Duration) -> bool {
         let Some(suspect) = self.suspects.get_mut(peer) else { return false };
         let is_last = suspect.by.len() == 1;
         if !is_last {
@@ -215,11 +213,7 @@ impl Suspicions {
     /// Records an announcement that the peer sent at `at`. If it refutes a suspicion, returns the
     /// time from that suspicion to `at`. This includes a refutation that arrives after the peer was
     /// removed.
-    pub(in crate::core::membership) fn refute(
-        &mut self,
-        peer: &PublicKey,
-        at: Duration,
-    ) -> Option<Duration> {
+    pub(super) fn refute(&mut self, peer: &PublicKey, at: Duration) -> Option<Duration> {
         if let Some(suspect) = self.suspects.get(peer) {
             let delay = at.checked_sub(suspect.since)?;
             self.clear(peer);
@@ -230,7 +224,7 @@ impl Suspicions {
     }
 
     /// Gives a peer that needed `delay` to refute a suspicion more time for the next.
-    pub(in crate::core::membership) fn record_delay(
+    pub(super) fn record_delay(
         &mut self,
         peer: PublicKey,
         delay: Duration,
@@ -241,14 +235,14 @@ impl Suspicions {
     }
 
     /// Drops the suspicions of a peer that is alive.
-    pub(in crate::core::membership) fn clear(&mut self, peer: &PublicKey) {
+    pub(super) fn clear(&mut self, peer: &PublicKey) {
         self.suspects.remove(peer);
     }
 
     /// Drops the suspicions of a peer that was removed, but remembers when they began. If the peer
     /// returns so soon that a longer timeout would have kept it listed, it gets that timeout in
     /// future.
-    pub(in crate::core::membership) fn on_removed(&mut self, peer: PublicKey) {
+    pub(super) fn on_removed(&mut self, peer: PublicKey) {
         if let Some(Suspect { since, timeout, .. }) = self.suspects.remove(&peer) {
             self.history(peer).removed = Some((since, since + timeout.step() * MAX_DELAY_STEPS));
         }
@@ -260,24 +254,24 @@ impl Suspicions {
     }
 
     /// Postpones the removal of a suspect by one poll.
-    pub(in crate::core::membership) fn defer(&mut self, peer: &PublicKey, now: Duration) {
+    pub(super) fn defer(&mut self, peer: &PublicKey, now: Duration) {
         if let Some(suspect) = self.suspects.get_mut(peer) {
             suspect.not_before = now + suspect.timeout.poll_interval();
         }
     }
 
     /// Drops the histories that no longer matter.
-    pub(in crate::core::membership) fn expire(&mut self, now: Duration) {
+    pub(super) fn expire(&mut self, now: Duration) {
         self.histories.retain(|_, history| now < history.until());
     }
 
     /// Returns when to call [`Self::expired`].
-    pub(in crate::core::membership) fn due(&self) -> Option<Duration> {
+    pub(super) fn due(&self) -> Option<Duration> {
         (!self.suspects.is_empty()).then_some(self.review_at)
     }
 
     /// Returns the suspects whose time is up. The caller must remove, clear or defer each.
-    pub(in crate::core::membership) fn expired(
+    pub(super) fn expired(
         &mut self,
         n_peers: usize,
         health: &LocalHealth,
@@ -321,7 +315,7 @@ impl Suspicions {
 
     /// Asserts the invariants that hold after every event.
     #[cfg(test)]
-    pub(in crate::core::membership) fn check_invariants(&self) {
+    pub(super) fn check_invariants(&self) {
         assert!(self.suspects.len() <= MAX_SUSPECTS && self.histories.len() <= MAX_HISTORIES);
         assert!(self.suspects.values().all(|it| (1..=ENOUGH_ACCUSERS).contains(&it.by.len())));
     }

@@ -19,7 +19,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::core::{
     make_room,
-    membership::{Budget, DialReason, Membership, Now},
+    membership::{Budget, Budgets, Table},
 };
 
 /// The size of a sample. Origin: its dials add 4 % to the 8,192 entries that it stands for.
@@ -96,64 +96,53 @@ impl Audits {
         self.of.get(by).map_or(0, |audit| audit.n_credited)
     }
 
-    #[cfg(test)]
-    pub(in crate::core::membership) fn is_drawn(&self, by: &PublicKey, peer: &PublicKey) -> bool {
-        self.of.get(by).is_some_and(|audit| audit.draws.contains_key(peer))
-    }
-
     pub(in crate::core::membership) fn expire(&mut self, now: Duration) {
         self.of.retain(|_, audit| now < audit.until);
     }
-}
 
-impl Membership {
-    /// Returns whether the next page of `by`'s table should wait for the dials of a sample.
-    pub(crate) fn pauses_sync(&self, by: &PublicKey) -> bool {
-        let is_dialled = |peer| self.is_dialled_for(peer, DialReason::Unverified);
-        self.audits.of.get(by).is_some_and(|audit| audit.draws.keys().any(is_dialled))
-            && self.syncs.source() == Some(*by)
-            && self.is_near_quota(by, self.last_event)
+    /// Returns the sampled peers of `by` that have not answered.
+    pub(in crate::core::membership) fn drawn(
+        &self,
+        by: &PublicKey,
+    ) -> impl Iterator<Item = &PublicKey> {
+        self.of.get(by).into_iter().flat_map(|audit| audit.draws.keys())
     }
 
-    /// Returns whether the table of `by` may be invented, and this node can serve without it.
-    pub(crate) fn throttles_sync(&self, by: &PublicKey) -> bool {
-        !self.is_private() && self.peers.has_synced() && self.audits.credit(by) == 0
-    }
-
-    /// Samples the table that is being read, and queues the dials that are due.
-    pub(in crate::core::membership) fn audit(&mut self, now: Now) {
-        let source = self.syncs.source().filter(|_| self.config.verify_gap.is_some());
-        let Some(by) = source.filter(|by| self.is_near_quota(by, now.mono)) else { return };
-        let Some(audit) = self.audits.of.get_mut(&by) else { return };
+    /// Samples the table of `by`, which is being read and near its quota. Returns the peers to dial
+    /// now.
+    pub(in crate::core::membership) fn poll(
+        &mut self,
+        by: &PublicKey,
+        now: Duration,
+    ) -> Vec<PublicKey> {
+        let Some(audit) = self.of.get_mut(by) else { return Vec::new() };
         if audit.n_added >= MIN_ENTRIES {
             let worth = std::mem::take(&mut audit.n_added) / SIZE;
             for peer in audit.reservoir.drain(..) {
                 make_room(&mut audit.draws, MAX_DRAWS, &peer, |it| MAX_ATTEMPTS - it.n_attempts);
-                audit.draws.insert(peer, Draw { worth, n_attempts: 0, due: Some(now.mono) });
+                audit.draws.insert(peer, Draw { worth, n_attempts: 0, due: Some(now) });
             }
         }
-        // A peer that is gone or cannot be dialled counts as invented.
-        let due = audit.draws.iter_mut().filter_map(|(peer, draw)| {
-            draw.due.take_if(|due| *due <= now.mono).and_then(|_| self.table.get(peer).cloned())
-        });
-        for entry in due.collect::<Vec<_>>() {
-            self.queue_probe(&entry, DialReason::Unverified, now.mono);
-        }
+        let draws = audit.draws.iter_mut();
+        draws
+            .filter_map(|(peer, draw)| draw.due.take_if(|due| *due <= now).map(|_| *peer))
+            .collect()
     }
 
     /// Credits the responder whose sample includes `peer`, if the peer `has_answered`.
-    pub(in crate::core::membership) fn on_audited(
+    pub(in crate::core::membership) fn on_dialled(
         &mut self,
         peer: &PublicKey,
         has_answered: bool,
+        budgets: &mut Budgets,
         now: Duration,
     ) {
-        for (by, audit) in &mut self.audits.of {
+        for (by, audit) in &mut self.of {
             match audit.draws.remove(peer) {
                 Some(Draw { worth, .. }) if has_answered => {
                     // The peer itself becomes verified.
                     audit.n_credited += worth - 1;
-                    (1..worth).for_each(|_| self.budgets.give_back(by, Budget::Insert));
+                    (1..worth).for_each(|_| budgets.give_back(by, Budget::Insert));
                 }
                 Some(Draw { worth, n_attempts: n, .. }) if n + 1 < MAX_ATTEMPTS => {
                     let due = Some(now + RETRY_AFTER);
@@ -165,17 +154,23 @@ impl Membership {
     }
 
     /// Returns how many peers of `by` count against its quota in a sync.
-    pub(in crate::core::membership) fn n_unproven(&self, by: &PublicKey) -> usize {
-        self.table.n_claimed(by).saturating_sub(self.audits.credit(by))
+    pub(in crate::core::membership) fn n_unproven(&self, by: &PublicKey, table: &Table) -> usize {
+        table.n_claimed(by).saturating_sub(self.credit(by))
     }
 
     /// Returns whether the quota of `by`, and not the table's size, may refuse a part of a page.
-    fn is_near_quota(&self, by: &PublicKey, now: Duration) -> bool {
-        let n_unproven = self.n_unproven(by);
-        let n_tokens = self.budgets.left(by, Budget::Insert, now) as usize;
-        let usual = (self.budgets.quota() as usize).saturating_sub(n_unproven).min(n_tokens);
-        let joining = self.neighbours.is_joining(now).then_some(self.config.max_joining);
-        let room = usual.max(joining.unwrap_or(0).saturating_sub(n_unproven));
-        room < MARGIN && !self.table.is_full()
+    /// `joining` is the higher quota of a joining node, or zero.
+    pub(in crate::core::membership) fn is_near_quota(
+        &self,
+        by: &PublicKey,
+        table: &Table,
+        budgets: &Budgets,
+        joining: usize,
+        now: Duration,
+    ) -> bool {
+        let n_unproven = self.n_unproven(by, table);
+        let n_tokens = budgets.left(by, Budget::Insert, now) as usize;
+        let usual = (budgets.quota() as usize).saturating_sub(n_unproven).min(n_tokens);
+        usual.max(joining.saturating_sub(n_unproven)) < MARGIN && !table.is_full()
     }
 }

@@ -3,6 +3,9 @@
 //! As in Trickle (RFC 6206), agreement costs almost nothing. A difference that syncs cannot remove,
 //! as between nodes with different access lists, doubles the wait for that neighbour each time.
 
+#[cfg(test)]
+mod tests;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
@@ -95,12 +98,12 @@ impl TableStatus {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::core::membership) struct Digests {
+pub(super) struct Digests {
     own: TableDigest,
     /// Whether this node reports that it is recovering.
-    pub(in crate::core::membership) is_recovering: bool,
+    pub(super) is_recovering: bool,
     /// The coverage that this node reports.
-    pub(in crate::core::membership) coverage: Coverage,
+    pub(super) coverage: Coverage,
     /// Former values of `own`, and when each was replaced.
     recent: VecDeque<(TableDigest, Duration)>,
     links: BTreeMap<PublicKey, Comparison>,
@@ -131,7 +134,7 @@ struct Comparison {
 }
 
 impl Digests {
-    pub(in crate::core::membership) fn set_own(&mut self, own: TableDigest, now: Duration) {
+    pub(super) fn set_own(&mut self, own: TableDigest, now: Duration) {
         if own != self.own {
             self.recent.truncate(MAX_RECENT - 1);
             self.recent.push_front((std::mem::replace(&mut self.own, own), now));
@@ -143,7 +146,7 @@ impl Digests {
 
     /// Returns the digest to send to a neighbour now, if any. A changed digest is piggybacked on
     /// the next ping, or sent alone once [`PIGGYBACK_STEPS`] have passed since the last one.
-    pub(in crate::core::membership) fn take_due(
+    pub(super) fn take_due(
         &mut self,
         peer: PublicKey,
         is_pinged: bool,
@@ -159,12 +162,7 @@ impl Digests {
 
     /// Handles a neighbour's digest. A difference gets time to resolve by gossip, and more in a
     /// larger network, where some broadcast is usually in flight.
-    pub(in crate::core::membership) fn on_digest(
-        &mut self,
-        peer: PublicKey,
-        status: TableStatus,
-        now: Duration,
-    ) {
+    pub(super) fn on_digest(&mut self, peer: PublicKey, status: TableStatus, now: Duration) {
         let TableStatus { digest: theirs, is_recovering, coverage } = status;
 
         let (link, n) = (self.links.entry(peer).or_default(), self.own.n_entries);
@@ -193,7 +191,7 @@ impl Digests {
 
     /// Schedules a sync from an unknown neighbour for `at`. The neighbour's first digest replaces
     /// that schedule.
-    pub(in crate::core::membership) fn expect(&mut self, peer: PublicKey, at: Duration) {
+    pub(super) fn expect(&mut self, peer: PublicKey, at: Duration) {
         let link = self.links.entry(peer).or_default();
         (link.sync_at, link.is_stranger) = (Some(at), true);
     }
@@ -202,7 +200,7 @@ impl Digests {
     ///
     /// Tables always differ during a surge. Until `surge_ends_at`, a node of a large network
     /// therefore syncs only once per `SURGE.sync_gap`, to check for gaps.
-    pub(in crate::core::membership) fn differing(
+    pub(super) fn differing(
         &self,
         surge_ends_at: Duration,
     ) -> impl Iterator<Item = (Duration, PublicKey)> {
@@ -225,34 +223,34 @@ impl Digests {
 
     /// Records that a neighbour has just entered the topic. It probably lacks more entries than it
     /// can supply, and may be slow, so this node does not sync from it until it has caught up.
-    pub(in crate::core::membership) fn await_catch_up(&mut self, peer: PublicKey) {
+    pub(super) fn await_catch_up(&mut self, peer: PublicKey) {
         self.links.entry(peer).or_default().is_catching_up = true;
     }
 
     /// Returns whether all neighbours that have sent a digest hold more announcements than this node.
-    pub(in crate::core::membership) fn is_behind(&self) -> bool {
+    pub(super) fn is_behind(&self) -> bool {
         let fewest = self.links.values().filter_map(|link| Some(link.theirs?.n_entries)).min();
         fewest.is_some_and(|n| n > self.own.n_entries)
     }
 
     /// Returns whether a sync from this neighbour waits for its first digest.
-    pub(in crate::core::membership) fn is_expected(&self, peer: &PublicKey) -> bool {
+    pub(super) fn is_expected(&self, peer: &PublicKey) -> bool {
         self.links.get(peer).is_some_and(|link| link.is_stranger)
     }
 
     /// Returns whether the peer says that it is recovering, if it has sent a digest on this link.
-    pub(in crate::core::membership) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
+    pub(super) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
         self.links.get(peer).filter(|link| link.theirs.is_some()).map(|link| link.is_recovering)
     }
 
     /// Returns whether a neighbour may list peers that its table in this topic omits.
-    pub(in crate::core::membership) fn has_partial(&self) -> bool {
+    pub(super) fn has_partial(&self) -> bool {
         self.links.values().any(|link| link.coverage == Some(Coverage::Partial))
     }
 
     /// Returns the size of each neighbour's table that is whole, and that this node has read or
     /// holds already.
-    pub(in crate::core::membership) fn whole_tables(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn whole_tables(&self) -> impl Iterator<Item = usize> {
         let is_whole = |link: &&Comparison| {
             link.coverage == Some(Coverage::Whole)
                 && (link.was_read || link.theirs == Some(self.own))
@@ -265,17 +263,17 @@ impl Digests {
     }
 
     /// Records that all of a neighbour's table was read.
-    pub(in crate::core::membership) fn on_read(&mut self, peer: &PublicKey) {
+    pub(super) fn on_read(&mut self, peer: &PublicKey) {
         self.links.get_mut(peer).into_iter().for_each(|link| link.was_read = true);
     }
 
     /// Forgets the neighbours' coverage, since they may have shared this node's isolation.
-    pub(in crate::core::membership) fn forget_coverage(&mut self) {
+    pub(super) fn forget_coverage(&mut self) {
         self.links.values_mut().for_each(|link| (link.coverage, link.was_read) = (None, false));
     }
 
     /// Ends the backoff, and syncs by `at` from the neighbours whose tables differ.
-    pub(in crate::core::membership) fn reset(&mut self, at: Duration) {
+    pub(super) fn reset(&mut self, at: Duration) {
         for link in self.links.values_mut() {
             (link.sync_at, link.n_syncs) = (link.sync_at.map(|due| due.min(at)), 0);
         }
@@ -283,11 +281,7 @@ impl Digests {
 
     /// Records the start of a sync from `peer`. Returns whether the peer is a previously unknown
     /// neighbour whose digest has never matched.
-    pub(in crate::core::membership) fn on_sync_started(
-        &mut self,
-        peer: &PublicKey,
-        now: Duration,
-    ) -> bool {
+    pub(super) fn on_sync_started(&mut self, peer: &PublicKey, now: Duration) -> bool {
         self.synced_at = now;
         self.links.get_mut(peer).is_some_and(|link| {
             (link.sync_at, link.n_syncs) = (None, link.n_syncs.saturating_add(1));
@@ -298,7 +292,7 @@ impl Digests {
     /// Records the end of a sync, and makes this node's digest due for the source, which may have
     /// to sync in turn. If the sync has added peers, the digest is due for all neighbours, because
     /// gossip will not deliver these peers to them.
-    pub(in crate::core::membership) fn on_sync_ended(
+    pub(super) fn on_sync_ended(
         &mut self,
         source: &PublicKey,
         has_added: bool,
@@ -312,7 +306,7 @@ impl Digests {
         }
     }
 
-    pub(in crate::core::membership) fn forget(&mut self, peer: &PublicKey) {
+    pub(super) fn forget(&mut self, peer: &PublicKey) {
         self.links.remove(peer);
     }
 }

@@ -5,12 +5,10 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    GossipMessage, IdRange, NetworkTag, SealedEntry, Signed, Statement, Unverified,
-    UnverifiedAnnouncement, UnverifiedLeave, iroh_base::PublicKey, limits,
+    GossipMessage, IdRange, NetworkTag, SealedEntry, Statement, UnverifiedAnnouncement,
+    UnverifiedLeave, iroh_base::PublicKey, limits,
 };
 
-#[cfg(test)]
-use super::decode_cache::verify;
 use super::{
     EvictionPriority,
     budgets::{Budget, author_rate},
@@ -39,10 +37,8 @@ impl Membership {
         }
         let admitted = match Claim::decode(message) {
             Ok(Claim::Announcement(it)) => {
-                // The message may have waited in a buffer while this node was paused.
-                let sent_at =
-                    if self.stall.contains(&now.mono) { self.stall.start } else { now.mono };
-                self.admit_announcement(tag, it, Provenance::Gossip(from), now.mono - sent_at, now);
+                let age = now.mono - self.liveness.arrival(now.mono);
+                self.admit_announcement(tag, it, Provenance::Gossip(from), age, now);
                 return;
             }
             Ok(Claim::Leave(it)) => return self.on_leave(tag, it, from, now),
@@ -80,9 +76,7 @@ impl Membership {
         };
         let (author, seq) =
             (entry.announcement.claimed().node_id, entry.announcement.claimed().seq);
-        // Ages are those at the start of the response, which may be read slowly.
-        let began = self.syncs.in_flight(&by).map(|it| *it.first_entry_at.get_or_insert(now.mono));
-        let age = entry.age.saturating_add(now.mono - began.unwrap_or(now.mono));
+        let age = entry.age.saturating_add(self.syncs.time_reading(&by, now.mono));
         let verdict =
             self.admit_announcement(tag, entry.announcement, Provenance::Synced(by), age, now);
         self.count_listed(&by, &author, verdict);
@@ -92,13 +86,13 @@ impl Membership {
             Verdict::Refused(Refusal::Departed)
                 if self.budgets.has(&by, Budget::Return, now.mono) =>
             {
-                self.challenges.dispute_removal(author, seq, by, now.mono)
+                self.liveness.dispute_removal(author, seq, by, now.mono)
             }
             Verdict::Refused(Refusal::Expired)
                 if self.budgets.has(&by, Budget::Recall, now.mono) =>
             {
                 self.budgets.charge(by, Budget::Recall, now.mono);
-                self.challenges.dispute(author, seq, Stage::Recall, now.mono)
+                self.liveness.dispute(author, seq, now.mono)
             }
             Verdict::New => self.on_fetched(tag, author, by, now),
             _ => {}
@@ -127,17 +121,9 @@ impl Membership {
     }
 
     fn count_listed(&mut self, by: &PublicKey, author: &PublicKey, verdict: Verdict) {
-        let Some(sync) = self.syncs.in_flight(by) else { return };
-        sync.unlisted.remove(author);
         // Read the whole response while peers are out of reach, since even a known entry is a sign
         // of life.
-        sync.reads_all |= self.peers.has_out_of_reach();
-        match verdict {
-            Verdict::New => sync.n_added += 1,
-            Verdict::Newer => {}
-            Verdict::Refused(Refusal::IntroducerBudget) => sync.n_over_budget += 1,
-            Verdict::Refused(_) => sync.n_known += 1,
-        }
+        self.syncs.on_listed(by, author, verdict, self.peers.has_out_of_reach());
     }
 
     /// Handles a new peer from the table of `by`. The first announcements from another partition
@@ -146,8 +132,7 @@ impl Membership {
         self.audits.on_added(by, author, now.mono);
         let is_own_join = !self.peers.has_synced()
             || self.neighbours.in_join_window(now.mono) && self.table.len() >= SMALL_TABLE;
-        let is_merge =
-            self.syncs.in_flight(&by).is_some_and(|it| it.is_merge && it.n_added <= SMALL_TABLE);
+        let is_merge = self.syncs.is_merging(&by);
         if let Some(entry) =
             self.table.get(&author).filter(|_| is_merge && !is_own_join && !self.is_resuming())
         {
@@ -164,11 +149,7 @@ impl Membership {
         let listed = listed.filter(|peer| self.entry_in(tag, peer).is_some());
         for peer in listed.copied().collect::<Vec<_>>() {
             self.on_vouched(&peer, &by);
-            if let Some(sync) = self.syncs.in_flight(&by) {
-                sync.unlisted.remove(&peer);
-                // The responder sends only the ranges that differ.
-                sync.reads_all = true;
-            }
+            self.syncs.on_matched(&by, &peer);
         }
     }
 
@@ -254,7 +235,7 @@ impl Membership {
         // one that an accuser already knew, and a synced one without watchers that restores a peer
         // which had fallen silent. The suspicion ends even so, because an accuser can claim to know
         // any sequence number.
-        let is_doubtful = self.suspicions.covers(&author, seq)
+        let is_doubtful = self.liveness.is_known_to_accuser(&author, seq)
             || matches!(via, Provenance::Synced(_))
                 && old.is_none()
                 && self.tombstones.fell_silent(&author)
@@ -271,7 +252,7 @@ impl Membership {
             }
         });
         if is_doubtful && is_news {
-            self.await_response(author, seq, Stage::Recall, now);
+            self.liveness.await_response(author, seq, Stage::Recall, &self.table, now.mono);
         }
         if !entry.is_overdue(now.mono) {
             self.peers.on_found(&author, now.mono);
@@ -341,7 +322,7 @@ impl Membership {
         // Responses and refutations are exempt from the author's rate limit.
         let tombstone = self.tombstones.get(&author).filter(|_| old.is_none()).map(|it| it.reason);
         let is_wanted = via.is_solicited()
-            || self.challenges.awaits(&author)
+            || self.liveness.awaits(&author)
             || self.peers.is_suspect(&author)
             || tombstone.is_some_and(|it| !matches!(it, Removal::Left { .. }));
         if !is_wanted && !budget.has(rate, now.mono) {
@@ -352,7 +333,7 @@ impl Membership {
             Some(old) => TableSlot { introducer: old.introducer, budget: None, evicts: None },
             None => self.allocate_slot(author, via, heard, now)?,
         };
-        let announcement = self.check_signature(announcement, via, now)?;
+        let announcement = self.budgets.verify(announcement, via, &self.table, now.mono)?;
         // An old announcement does not restore a gone peer, since it may be the last one before a
         // crash. A live peer sends a fresh one when it is recalled.
         let is_old =
@@ -383,31 +364,6 @@ impl Membership {
         Ok(Arc::new(Entry { author: budget, ..new }))
     }
 
-    /// Verifies a signature, unless the sender has exhausted its budget for bad signatures.
-    pub(in crate::core::membership) fn check_signature<T: Statement + Clone + 'static>(
-        &mut self,
-        statement: Unverified<T>,
-        via: Provenance,
-        now: Now,
-    ) -> Result<Signed<T>, Refusal> {
-        let author = statement.claimed().author();
-        let is_known = self.table.contains(&author) || self.table.is_protected(&author);
-        let (by, budget) = match via {
-            Provenance::Gossip(by) if is_known => (by, Budget::ForgedKnown),
-            Provenance::Gossip(by) => (by, Budget::ForgedStranger),
-            Provenance::Synced(by) | Provenance::Imported(by) => (by, Budget::ForgedResponse),
-            // A dial has one response, and it comes from its author.
-            Provenance::Dialled => return verify(statement).map_err(|_| Refusal::BadSignature),
-        };
-        if !self.budgets.has(&by, budget, now.mono) {
-            return Err(Refusal::SignatureBudget);
-        }
-        verify(statement).map_err(|_| {
-            self.budgets.charge(by, budget, now.mono);
-            Refusal::BadSignature
-        })
-    }
-
     /// Finds a slot for a new peer: the introducer to charge, and the entry to evict.
     fn allocate_slot(
         &self,
@@ -424,7 +380,11 @@ impl Membership {
         let evicts = self.table.eviction_for(&by, heard, EvictionPriority::Claimed)?;
         let has_room = !self.table.is_full();
         let is_synced = matches!(via, Provenance::Synced(_));
-        let n_claimed = if is_synced { self.n_unproven(&by) } else { self.table.n_claimed(&by) };
+        let n_claimed = if is_synced {
+            self.audits.n_unproven(&by, &self.table)
+        } else {
+            self.table.n_claimed(&by)
+        };
         // A joining node accepts more peers from one table, since it has no other table to compare
         // with, and filling free slots costs only memory.
         let is_joining = is_synced
@@ -519,7 +479,9 @@ impl Membership {
             }
             checked => checked,
         };
-        match admitted.and_then(|()| self.check_signature(leave, Provenance::Gossip(from), now)) {
+        match admitted.and_then(|()| {
+            self.budgets.verify(leave, Provenance::Gossip(from), &self.table, now.mono)
+        }) {
             Ok(leave) if self.is_final_leave(&leave, now) => self.on_left(leave, now),
             Ok(_) => {}
             Err(refusal) => self.refuse(author, seq, Provenance::Gossip(from), refusal, now),
@@ -539,14 +501,14 @@ impl Membership {
         let refusal = self.check_origin(tag, claimed, now).err().unwrap_or(Refusal::OwnId);
         let may_be_ours = self.announcer.has_used(claimed.seq) || age > claimed.lifetime();
         if refusal == Refusal::OwnId && !may_be_ours {
-            match self.check_signature(announcement, via, now) {
+            match self.budgets.verify(announcement, via, &self.table, now.mono) {
                 Ok(theirs) => {
                     self.announcer.on_duplicate(&theirs, age, &self.table, now, &mut self.out)
                 }
                 Err(refusal) => return refusal,
             }
         } else if self.announcer.is_duplicate_beacon(claimed, age)
-            && let Ok(theirs) = self.check_signature(announcement, via, now)
+            && let Ok(theirs) = self.budgets.verify(announcement, via, &self.table, now.mono)
         {
             self.announcer.duplicates.show_until(now.mono + theirs.lifetime());
             self.out.changed = true;
@@ -559,18 +521,13 @@ impl Membership {
         let mut refusal =
             self.check_origin(tag, leave.claimed(), now).err().unwrap_or(Refusal::OwnId);
         if refusal == Refusal::OwnId && !self.announcer.has_used(leave.claimed().seq) {
-            match self.check_signature(leave, Provenance::Gossip(from), now) {
+            match self.budgets.verify(leave, Provenance::Gossip(from), &self.table, now.mono) {
                 Ok(leave) => self.announcer.on_duplicate_leave(leave.seq, now),
                 Err(reason) => refusal = reason,
             }
         }
         self.out.stats.count_refusal(refusal);
     }
-}
-
-#[cfg(not(test))]
-fn verify<T: Statement>(statement: Unverified<T>) -> Result<Signed<T>, id_proto::BadSignature> {
-    statement.verify()
 }
 
 /// The slot that an accepted announcement takes in the table.

@@ -8,10 +8,7 @@ use std::{sync::Arc, time::Duration};
 use id_proto::{NetworkTag, SignedLeave, iroh_base::PublicKey};
 
 use crate::core::{
-    membership::{
-        Entry, Membership, Now, Output, Removal, TagState, Topic, event::Provenance,
-        liveness::challenges::Stage,
-    },
+    membership::{Entry, Membership, Now, Output, Removal, TagState, Topic, event::Provenance},
     timings::HANDOVER,
 };
 
@@ -131,7 +128,7 @@ impl Membership {
             |it: &&mut Topic| it.is_removed && it.superseded_at.is_none_or(is_late);
         let Some(topic) = self.topic_mut(tag).filter(may_have_moved) else { return true };
         topic.leaves.insert(peer, leave.clone());
-        self.challenges.dispute(peer, entry.announcement.seq, Stage::Recall, now.mono);
+        self.liveness.dispute(peer, entry.announcement.seq, now.mono);
         false
     }
 

@@ -90,7 +90,7 @@ fn sync_again(world: &mut World, wait: Duration) -> Vec<PublicKey> {
     world.node.syncs.want();
     let effects = world.tick();
     assert_eq!(world.node.syncs.source(), Some(peer));
-    let is_sampled = |it: &PublicKey| world.node.audits.is_drawn(&peer, it);
+    let is_sampled = |it: &PublicKey| world.node.audits.drawn(&peer).any(|drawn| drawn == it);
     probed(&effects).into_iter().filter(is_sampled).collect()
 }
 

@@ -6,7 +6,7 @@ use super::{
     fixture::{Peer, World, effects_of, probed, secs},
     recalls::recalled,
 };
-use crate::core::membership::{Event, sync::digests::Digests, sync::digests::TableDigest};
+use crate::core::membership::Event;
 
 fn judge() -> World {
     World::settled_with(|config| config.verify_gap = Some(secs(3600)))
@@ -78,24 +78,6 @@ fn challenge_does_not_rely_on_the_dial_of_an_earlier_one() {
 }
 
 #[test]
-fn lasting_difference_doubles_the_wait_for_that_neighbour_only() {
-    let ([odd, other], now) = ([1, 2].map(|seed| Peer::new(seed).id()), secs(10));
-    let [mut ours, mut theirs] = [1, 2].map(|seq| {
-        let mut digests = Digests::default();
-        digests.set_own(TableDigest::default().replace(&odd, None, Some(seq)), secs(0));
-        digests
-    });
-    let status = theirs.take_due(odd, false, secs(1), now).unwrap();
-    let waits = [odd, odd, odd, other].map(|peer| {
-        ours.on_digest(peer, status, now);
-        let (due, _) = ours.differing(std::time::Duration::ZERO).next().unwrap();
-        ours.on_sync_started(&peer, std::time::Duration::ZERO);
-        (due - now).as_secs()
-    });
-    assert_eq!(waits, [2, 4, 8, 2]);
-}
-
-#[test]
 fn node_that_keeps_stalling_postpones_its_challenges() {
     let mut world = judge();
     for second in 0..20 {
@@ -106,21 +88,4 @@ fn node_that_keeps_stalling_postpones_its_challenges() {
         assert!(recalled(&effects_of(world.run_for(secs(1)))).is_empty());
     }
     assert_eq!(recalled(&effects_of(world.run_for(secs(6)))).len(), 1);
-}
-
-#[test]
-fn single_join_among_a_hundred_is_left_to_gossip() {
-    let (peer, now) = (Peer::new(1).id(), secs(100));
-    let of = |n: u64| {
-        let mut digests = Digests::default();
-        let add = |digest: TableDigest, seq| digest.replace(&peer, None, Some(seq));
-        digests.set_own((0..n).fold(TableDigest::default(), add), secs(0));
-        digests
-    };
-    let mut ours = of(100);
-    let waits = [100, 101, 110].map(|n| {
-        ours.on_digest(peer, of(n).take_due(peer, false, secs(1), now).unwrap(), now);
-        ours.differing(std::time::Duration::ZERO).next().map(|(due, _)| due - now)
-    });
-    assert_eq!(waits, [None, Some(secs(8)), Some(secs(1) / 2)]);
 }

@@ -216,7 +216,7 @@ fn accuser_retracts_and_disregards_its_dial() {
     assert_eq!(probed(&effects_of(world.run_for(secs(1)))), [slow.id()]);
     let is_retraction = |effect: &Effect| matches!(effect, Effect::Broadcast(it) if it[0] == 3);
     assert!(world.silence(slow.id(), false).iter().any(is_retraction));
-    assert!(!world.node.suspicions.is_suspect(&slow.id()));
+    assert!(!world.node.peers.is_suspect(&slow.id()));
     assert_eq!(suspected(&world.probe_fails(slow)), []);
 }
 
@@ -305,7 +305,7 @@ fn only_a_later_announcement_refutes_a_suspicion() {
     world.run_for(secs(10));
     assert!(world.has(&suspect));
     suspicions.iter().for_each(|suspicion| drop(world.gossip(suspicion)));
-    assert!(!world.node.suspicions.is_suspect(&suspect.id()), "it has refuted them");
+    assert!(!world.node.peers.is_suspect(&suspect.id()), "it has refuted them");
     peers.iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &suspect))));
     world.run_for(secs(10));
     assert!(!world.has(&suspect));

@@ -348,7 +348,7 @@ fn nothing_about_a_newcomer_enters_the_old_topic() {
     office.members.push(Peer::new(2));
     office.announce(1, "new");
     let newcomer = office.members[1].id();
-    office.world.node.suspect(newcomer, office.world.now);
+    office.world.node.judge(office.world.now, |it, cx| it.accuse(newcomer, cx));
     office.run_for(secs(1));
     assert!(office.broadcasts.iter().any(|(_, it)| matches!(it, GossipMessage::Suspect(_))));
     assert!(office.broadcasts.iter().all(|(sent_in, _)| *sent_in == tag("new")));

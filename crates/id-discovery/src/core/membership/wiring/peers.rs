@@ -29,12 +29,14 @@ impl Membership {
         self.out.changed = true;
         // The scan for unwatched peers may wait for the end of a surge. It reads the whole table,
         // and during a surge a newcomer's announcement may arrive before those of its watchers.
-        let can_wait = (!before.is_present()
-            || self.is_filling() && self.suspicions.n_suspects() == 0)
+        let is_addition = !before.is_present();
+        let can_wait = (is_addition || self.is_filling())
             && self.last_event < self.syncs.surge.until()
-            && self.announcer.forwarder().is_none()
-            && self.challenges.is_empty();
-        self.challenges.scan_by(if can_wait { self.syncs.surge.until() } else { Duration::ZERO });
+            && self.announcer.forwarder().is_none();
+        match can_wait {
+            true => self.liveness.on_minor_change(is_addition, self.syncs.surge.until()),
+            false => self.liveness.on_change(),
+        }
     }
 
     /// Returns the peer as applications last saw it.
@@ -91,8 +93,7 @@ impl Membership {
             }
         }
         self.peers.on_removed(&entry, evidence, &self.table, now, &mut self.out);
-        self.suspicions.on_removed(peer);
-        self.challenges.on_removed(&peer);
+        self.liveness.on_removed(peer);
         self.tags.remove(&peer);
         self.unreserved.remove(&peer);
         self.out.stats.count_removal(why);
@@ -150,7 +151,7 @@ impl Membership {
 
     /// Returns whether a leave with `seq` explains the absence of a peer, however old it is.
     pub(in crate::core::membership) fn misses_leave(&self, peer: &PublicKey, seq: u64) -> bool {
-        let is_in_doubt = self.peers.is_out_of_reach(peer) || self.challenges.since(peer).is_some();
+        let is_in_doubt = self.peers.is_out_of_reach(peer) || self.liveness.is_challenged(peer);
         let entry = match self.entry(peer) {
             Some(entry) => Some(entry).filter(|_| is_in_doubt),
             None => self.peers.last_entry(peer),
