@@ -153,7 +153,8 @@ impl RecordState {
             (Evidence::Expiry, Unverified | Unheard | Lost | Replaced) => Unknown,
             (Evidence::Expiry, Left) => Retired,
             (Evidence::Extension, Retired) => Left,
-            (Evidence::Eviction | Evidence::Dismissal, _) => Unknown,
+            (Evidence::Eviction, _) => Unknown,
+            (Evidence::Dismissal, absent) if !absent.is_listed() => Unknown,
             (_, unchanged) => unchanged,
         }
     }

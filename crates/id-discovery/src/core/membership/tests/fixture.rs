@@ -20,9 +20,9 @@ use crate::core::{
 };
 
 /// Unix time at the zero of the node's own clock.
-pub(super) const UNIX_START: Duration = Duration::from_secs(1_800_000_000);
+pub(in crate::core::membership) const UNIX_START: Duration = Duration::from_secs(1_800_000_000);
 
-pub(super) const fn secs(n: u64) -> Duration {
+pub(in crate::core::membership) const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
@@ -50,21 +50,21 @@ pub(super) fn secret(seed: u16) -> SecretKey {
 
 /// A scripted peer.
 #[derive(Debug, Clone)]
-pub(super) struct Peer {
-    pub(super) key: SecretKey,
-    pub(super) interval_secs: u32,
-    pub(super) network: Network,
-    pub(super) seq: u64,
+pub(in crate::core::membership) struct Peer {
+    pub(in crate::core::membership) key: SecretKey,
+    pub(in crate::core::membership) interval_secs: u32,
+    pub(in crate::core::membership) network: Network,
+    pub(in crate::core::membership) seq: u64,
 }
 
 impl Peer {
     /// Creates the peer for `seed`. Seed 0 is the node under test.
-    pub(super) fn new(seed: u16) -> Self {
+    pub(in crate::core::membership) fn new(seed: u16) -> Self {
         assert_ne!(seed, 0);
         Self { key: secret(seed), interval_secs: 30, network: Network::public(), seq: 100 }
     }
 
-    pub(super) fn id(&self) -> PublicKey {
+    pub(in crate::core::membership) fn id(&self) -> PublicKey {
         self.key.public()
     }
 
@@ -88,12 +88,12 @@ impl Peer {
         SignedAnnouncement::sign_tagged(draft, &Tags::default(), &self.key).unwrap()
     }
 
-    pub(super) fn announce(&mut self, now: Now) -> SignedAnnouncement {
+    pub(in crate::core::membership) fn announce(&mut self, now: Now) -> SignedAnnouncement {
         let draft = self.draft(now);
         self.sign(draft)
     }
 
-    pub(super) fn leave(&mut self, now: Now) -> SignedLeave {
+    pub(in crate::core::membership) fn leave(&mut self, now: Now) -> SignedLeave {
         self.seq += 1;
         let leave = Leave {
             node_id: self.id(),
