@@ -6,6 +6,9 @@
 //! HyParView's active view, stays in Plumtree, and is not notified. The link closes once both ends
 //! have enough other neighbours (`neighbours`) and a broadcast has taken a path around it
 //! (`redundancy`).
+//!
+//! The state machine has no hooks for this, so the mesh forges its inputs and filters its outputs.
+//! Each behaviour that it relies on has a test in `upstream`.
 
 mod batch;
 mod grafts;
@@ -16,6 +19,8 @@ mod requests;
 mod surge;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod upstream;
 
 use std::{collections::BTreeSet, time::Duration};
 

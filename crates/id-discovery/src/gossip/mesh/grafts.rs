@@ -50,8 +50,6 @@ impl GraftTimeouts {
 
 #[cfg(test)]
 mod tests {
-    use iroh_gossip::proto::HyparviewConfig;
-
     use super::*;
 
     #[test]
@@ -65,13 +63,5 @@ mod tests {
         assert_eq!(scaled(&[1, 9000]), [80, 40]);
         assert_eq!(scaled(&[9000, 80, 1]), [320, 160]);
         assert_eq!(scaled(&[9000]), [500, 500]);
-    }
-
-    #[test]
-    fn no_other_timer_has_these_delays() {
-        let (tree, views) = (GraftTimeouts::config(), HyparviewConfig::default());
-        let others =
-            [tree.dispatch_timeout, tree.cache_evict_interval, views.neighbor_request_timeout];
-        assert!(!others.contains(&FIRST) && !others.contains(&RETRY));
     }
 }
