@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use id_proto::{HeldAge, HeldParts, HeldTable, SignedAnnouncement, TableHashes};
+use id_proto::{
+    HeldAge, HeldParts, HeldTable, SignedAnnouncement, TableHashes, iroh_base::PublicKey,
+};
 
 use crate::{
     entry::Claims,
@@ -37,14 +39,15 @@ impl Baseline {
         self.hashes.describe(if self.needs_all_ages { u32::MAX } else { FRESHEST })
     }
 
-    /// Checks a node's claim that its table has these `parts` of the baseline.
+    /// Checks the claim of `node` that its table has these `parts` of the baseline.
     pub(crate) fn confirm(
         self: Arc<Self>,
+        node: &PublicKey,
         parts: HeldParts,
         ages: &[HeldAge],
     ) -> Result<HeldEntries, AskError> {
         let invalid = |why| AskError::new(FailKind::Protocol, why);
-        if !self.hashes.confirm(&parts) {
+        if !self.hashes.confirm(&parts, node) {
             return Err(invalid("the peer claims entries that it cannot prove"));
         }
         let n_held = self.announcements.iter().filter(|it| parts.contains(&it.node_id)).count();
@@ -93,18 +96,20 @@ mod tests {
         let network = MemoryNetwork::line(3);
         let mut announcements: Vec<_> = (0..3).map(|it| network.announcement(it).clone()).collect();
         announcements.sort_by_key(|it| it.node_id);
-        let claim = |table: &[SignedAnnouncement]| {
+        let [node, other] = [0, 1].map(|it| announcements[it].node_id);
+        let claim = |table: &[SignedAnnouncement], server| {
             let hashes = TableHashes::new(table);
-            hashes.compare(&hashes.describe(0))
+            hashes.compare(&hashes.describe(0), server)
         };
-        let (honest, unproved) = (claim(&announcements), claim(&announcements[1..]));
+        let (honest, unproved) = (claim(&announcements, &node), claim(&announcements[1..], &node));
         let accepts = |needs_all_ages, parts, ages: &[HeldAge]| {
             let baseline = Arc::new(Baseline::new(announcements.clone(), needs_all_ages));
-            baseline.confirm(parts, ages).map(|it| it.iter().count()).map_err(|it| it.kind)
+            baseline.confirm(&node, parts, ages).map(|it| it.iter().count()).map_err(|it| it.kind)
         };
         assert_eq!(accepts(false, honest, &[]), Ok(3));
         assert_eq!(accepts(true, honest, &[0, 1, 2].map(age)), Ok(3));
         assert_eq!(accepts(false, unproved, &[]), Err(FailKind::Protocol));
+        assert_eq!(accepts(false, claim(&announcements, &other), &[]), Err(FailKind::Protocol));
         assert_eq!(accepts(false, honest, &[age(3)]), Err(FailKind::Protocol));
         assert_eq!(accepts(true, honest, &[0, 1, 1].map(age)), Err(FailKind::Protocol));
     }

@@ -75,7 +75,8 @@ pub struct HeldTable {
 /// The hashes of a table's parts.
 ///
 /// A request reveals only the first half of each. The response proves the second half, so a server
-/// cannot claim entries that it has never seen.
+/// cannot claim entries that it has never seen. The proof names its server, so it cannot be copied
+/// from another one's response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableHashes([[u8; 32]; N_PARTS]);
 
@@ -96,19 +97,20 @@ impl TableHashes {
         HeldTable { fingerprints: self.0.map(first_half), max_ages }
     }
 
-    /// Returns the parts in which this table equals the caller's.
-    pub fn compare(&self, theirs: &HeldTable) -> HeldParts {
+    /// Returns the parts in which this table, that of `server`, equals the caller's.
+    pub fn compare(&self, theirs: &HeldTable, server: &PublicKey) -> HeldParts {
         let equal = (0..N_PARTS).filter(|part| self.0[*part][..16] == theirs.fingerprints[*part]);
-        self.prove(equal.fold(0, |parts, part| parts | 1 << part))
+        self.prove(equal.fold(0, |parts, part| parts | 1 << part), server)
     }
 
-    /// Returns whether the server that reports `held` has these parts of this table.
-    pub fn confirm(&self, held: &HeldParts) -> bool {
-        self.prove(held.parts) == *held
+    /// Returns whether `server`, which reports `held`, has these parts of this table.
+    pub fn confirm(&self, held: &HeldParts, server: &PublicKey) -> bool {
+        self.prove(held.parts, server) == *held
     }
 
-    fn prove(&self, parts: u16) -> HeldParts {
+    fn prove(&self, parts: u16, server: &PublicKey) -> HeldParts {
         let mut hasher = blake3::Hasher::new_derive_key(PROOF_CONTEXT);
+        hasher.update(server.as_bytes());
         for part in (0..N_PARTS).filter(|part| parts >> part & 1 == 1) {
             hasher.update(&self.0[part]);
         }

@@ -197,7 +197,7 @@ impl Client {
         }
         if let Some(held) = held {
             let baseline = baseline.clone().ok_or_else(|| invalid("no entries are held"))?;
-            parts.push(TablePart::Held(baseline.confirm(held, &ages)?));
+            parts.push(TablePart::Held(baseline.confirm(&session.remote_id(), held, &ages)?));
         }
         Ok((parts, pages.into_rest()))
     }

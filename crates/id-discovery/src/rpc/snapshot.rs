@@ -50,7 +50,7 @@ impl Responder {
         let report: Vec<_> = status.chain(states).collect();
         let held = request.held.as_ref().map(|theirs| {
             let hashes = TableHashes::new(view.to_sorted_wire(now).map(|it| it.announcement));
-            (hashes.compare(theirs), theirs.max_ages as usize)
+            (hashes.compare(theirs, &view.own.node_id), theirs.max_ages as usize)
         });
         send_items(pages, Ok(preface(report, &view, held, now))).await?;
 

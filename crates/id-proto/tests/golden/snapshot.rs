@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use id_proto::{HeldAge, HeldParts, RpcRequest, SnapshotItem, SnapshotRequest, TableHashes};
 
-use crate::{Case, announcement, bare_announcement, vectors};
+use crate::{Case, announcement, bare_announcement, key, vectors};
 
 const AGE: SnapshotItem<'_> = SnapshotItem::Age(HeldAge {
     position: 2,
@@ -72,7 +72,7 @@ fn difference() -> RpcRequest {
 }
 
 fn held() -> HeldParts {
-    hashes().compare(&hashes().describe(16))
+    hashes().compare(&hashes().describe(16), &key(1))
 }
 
 #[test]
@@ -82,15 +82,17 @@ fn hashes_follow_the_specification() {
     parts[8] = part(&announcement().bytes()[..64]);
     let fingerprints: Vec<u8> = parts.iter().flat_map(|it| it[..16].to_vec()).collect();
     assert!(vectors::REQUEST_SNAPSHOT_HELD.bytes().ends_with(&[fingerprints, vec![16]].concat()));
-    let proof = blake3::derive_key("id 2027-01-04 held parts v1", &parts.concat());
+    let hashed = [&key(1).as_bytes()[..], &parts.concat()].concat();
+    let proof = blake3::derive_key("id 2027-01-04 held parts v1", &hashed);
     assert!(vectors::SNAPSHOT_HELD.bytes().ends_with(&proof[..16]));
 }
 
 #[test]
 fn only_equal_parts_are_held_and_provable() {
     let (ours, theirs) = (hashes(), TableHashes::new([&bare_announcement()]));
-    let held = theirs.compare(&ours.describe(0));
-    assert!(ours.confirm(&held) && !held.contains(&announcement().node_id));
+    let held = theirs.compare(&ours.describe(0), &key(1));
+    assert!(ours.confirm(&held, &key(1)) && !held.contains(&announcement().node_id));
     // A server that claims every part must know the entries of each.
-    assert!(!ours.confirm(&theirs.compare(&theirs.describe(0))));
+    assert!(!ours.confirm(&theirs.compare(&theirs.describe(0), &key(1)), &key(1)));
+    assert!(!ours.confirm(&held, &key(2)), "another server has made this proof");
 }

@@ -52,11 +52,11 @@ pub(crate) static REQUEST_SNAPSHOT_HELD: Vector = Vector {
 
 pub(crate) static SNAPSHOT_HELD: Vector = Vector {
     name: "snapshot-held",
-    title: "The response of a server with the same table",
+    title: "The response of a server with the same table, whose key is that of `announcement`",
     parts: &[
         Variant("00", "SnapshotItem", "Held"),
         Field("ffff03", "parts: all sixteen"),
-        Field("1291eb0fbb8e4d64bba68c8ea954a7ad", "proof"),
+        Field("4962fecb6df833ac573d9b7a28a116fd", "proof"),
     ],
 };
 
