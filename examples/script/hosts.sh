@@ -47,10 +47,16 @@ hosts() { printf '%s\n' "$lines" | sed '/^! /d; /^$/d'; }
 begin='# BEGIN id peers' end='# END id peers'
 block=$(echo "$begin"; hosts; echo "$end")
 updated=$(block=$block awk -v begin="$begin" -v end="$end" '
-  $0 == begin { if (inside) exit; inside = 1; if (!found++) print ENVIRON["block"]; next }
-  $0 == end && inside { inside = 0; next }
+  { line = $0; sub(/\r$/, "", line) }
+  line == begin { if (inside) exit; inside = 1; if (!found++) print ENVIRON["block"]; next }
+  line == end && inside { inside = 0; next }
   !inside { print }
-  END { if (inside) exit 1; if (!found) print ENVIRON["block"] }' "$file") ||
+  END { if (inside) exit 1; if (!found) print ENVIRON["block"] }' <"$file") ||
     { echo "error: $file is unreadable, or lacks the line '$end'; it is unchanged" >&2; exit 1; }
 # The file is written in place, because a container's /etc/hosts cannot be replaced.
-[ "$updated" = "$(cat "$file")" ] || printf '%s\n' "$updated" >"$file"
+old=$(cat <"$file")
+[ "$updated" = "$old" ] || printf '%s\n' "$updated" >"$file" || {
+    printf '%s\n' "$old" >"$file"
+    echo "error: cannot write $file; it has its old lines" >&2
+    exit 1
+}

@@ -132,6 +132,11 @@ fn hosts_updates_only_its_own_block() {
     assert_eq!(update("", None), (Some(0), format!("{theirs}{block}")));
     let outdated = format!("# BEGIN id peers\n192.0.2.7 old.id\n# END id peers\n{theirs}");
     assert_eq!(update("", Some(&outdated)), (Some(0), format!("{block}{theirs}")));
+    let converted = outdated.replacen('\n', "\r\n", 3);
+    assert_eq!(update("", Some(&converted)), (Some(0), format!("{block}{theirs}")));
+    // awk would take this name for an assignment.
+    fs::write(file.with_file_name("a=b"), theirs).unwrap();
+    assert_eq!(shell.run("sh hosts.sh --update a=b && cat ./a=b").out, format!("{theirs}{block}"));
     let unclosed = format!("# BEGIN id peers\n{theirs}");
     assert_eq!(update("", Some(&unclosed)), (Some(1), unclosed));
 }
