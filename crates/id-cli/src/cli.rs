@@ -39,7 +39,7 @@ pub(crate) use self::{
     diff::DiffArgs,
     doctor::DoctorArgs,
     node::{ExplainArgs, ForgetArgs, PingArgs, StatusArgs, TicketArgs},
-    node_arg::{HostRule, NodeArg, NodeArgs},
+    node_arg::{BootstrapArg, HostRule, NodeArg, NodeArgs},
     peers::PeersArgs,
     repl::{Line, LineCommand, ReplArgs},
     roster::{AdmitArgs, InviteArgs, MembersChange, OperatorsChange, RevokeArgs, RosterCommand},

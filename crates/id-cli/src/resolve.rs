@@ -14,7 +14,7 @@ use id_client::{
 
 use self::names::Names;
 use crate::{
-    cli::{CrawlArgs, HostRule, NetworkArgs, NodeArg, NodeArgs},
+    cli::{BootstrapArg, CrawlArgs, HostRule, NetworkArgs, NodeArg, NodeArgs},
     context::CommandContext,
     exit::CliError,
     settings,
@@ -25,9 +25,8 @@ pub(crate) async fn nodes(mut args: NodeArgs<'_>, ctx: &CommandContext) -> Resul
     let mut names = Names::new(args.purpose, ctx);
     // A bare id gets the addresses that this machine knows. Without any, it may still be dialled.
     for arg in &mut args.queried {
-        if let Some(PeerRef::Addr(addr)) = arg.peer()
-            && addr.is_empty()
-            && let Ok(Some(peer)) = names.find(&addr.id.to_string()).await
+        if let Some(id) = arg.bare_id()
+            && let Ok(Some(peer)) = names.find(&id).await
         {
             **arg = NodeArg::Peer(peer);
         }
@@ -47,6 +46,9 @@ pub(crate) async fn nodes(mut args: NodeArgs<'_>, ctx: &CommandContext) -> Resul
         }
         peers.extend(arg.peer().cloned());
     }
+    for arg in args.crawl.iter_mut().flat_map(|it| &mut it.bootstrap) {
+        resolve_start(arg, &mut names).await?;
+    }
     peers.extend(args.crawl.iter().flat_map(|it| it.bootstrap_peers()).cloned());
     for (arg, host) in unresolved {
         let network = network_at(&host, args.hosts, args.network.as_deref(), &peers, ctx)?;
@@ -57,6 +59,30 @@ pub(crate) async fn nodes(mut args: NodeArgs<'_>, ctx: &CommandContext) -> Resul
         let start = args.queried.first().filter(|_| args.has_start).and_then(|it| it.peer());
         select_public_network(start, network, crawl, ctx).await?;
         hosts::resolve_bootstrap(crawl, start, network, ctx).await?;
+    }
+    Ok(())
+}
+
+/// Replaces a value of `--bootstrap` by the known node that it names, if there is one.
+async fn resolve_start(arg: &mut BootstrapArg, names: &mut Names<'_>) -> Result<()> {
+    let found = match arg.node.take() {
+        Some(NodeArg::Word(word)) => match (names.find(&word.text).await?, &word.host) {
+            (None, Err(why)) if arg.list.seeds.is_empty() => {
+                return Err(names.unknown(&word.text, why).into());
+            }
+            (None, Ok(host)) if arg.list.seeds.is_empty() => {
+                arg.list.seeds.push(host.clone());
+                None
+            }
+            (found, _) => found,
+        },
+        node => match node.and_then(|it| it.bare_id()) {
+            Some(id) => names.find(&id).await.unwrap_or_default(),
+            None => None,
+        },
+    };
+    if let Some(peer) = found {
+        (arg.list.peers, arg.list.seeds) = (vec![peer], Vec::new());
     }
     Ok(())
 }

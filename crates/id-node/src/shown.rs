@@ -1,7 +1,8 @@
 //! What a node's HTTP server shows to `id-cli`, for local users who may not read its secret.
 //!
-//! The responses contain only what the peers page, `/peers.json` and `/metrics` show. Each is signed,
-//! because another user's process may hold the port, for example while the node restarts.
+//! The responses contain the node's protocol versions, and otherwise only what the peers page,
+//! `/peers.json` and `/metrics` show. Each is signed, because another user's process may hold the
+//! port, for example while the node restarts.
 
 use id_client::{Standing, StandingState};
 use id_proto::{

@@ -3,9 +3,9 @@
 use std::{num::NonZeroUsize, time::Duration};
 
 use clap::{Args, builder::RangedI64ValueParser};
-use id_client::id_proto::{BootstrapList, PeerRef};
+use id_client::id_proto::PeerRef;
 
-use super::parse_duration;
+use super::{node_arg::BootstrapArg, parse_duration};
 
 /// Limits and additional start nodes of a crawl.
 #[derive(Debug, Clone, Args)]
@@ -38,12 +38,12 @@ pub(crate) struct CrawlArgs {
         hide_env_values = true,
         hide_short_help = true
     )]
-    pub(crate) bootstrap: Vec<BootstrapList>,
+    pub(crate) bootstrap: Vec<BootstrapArg>,
 }
 
 impl CrawlArgs {
     /// Returns the `--bootstrap` peers, which include its hosts once those are resolved.
     pub(crate) fn bootstrap_peers(&self) -> impl Iterator<Item = &PeerRef> + Clone {
-        self.bootstrap.iter().flat_map(|list| &list.peers)
+        self.bootstrap.iter().flat_map(|it| &it.list.peers)
     }
 }

@@ -4,7 +4,7 @@ use std::{ops::Deref, str::FromStr};
 
 use id_client::{
     hosts::NodeAddress,
-    id_proto::{ParsePeerError, PeerRef, Seed},
+    id_proto::{BootstrapList, ParsePeerError, PeerRef, Seed},
 };
 
 use super::{
@@ -58,6 +58,14 @@ impl NodeArg {
             Self::Word(_) => None,
         }
     }
+
+    /// Returns the id, if the argument is one without addresses.
+    pub(crate) fn bare_id(&self) -> Option<String> {
+        match self.peer()? {
+            PeerRef::Addr(addr) if addr.is_empty() => Some(addr.id.to_string()),
+            _ => None,
+        }
+    }
 }
 
 impl Deref for NodeArg {
@@ -65,6 +73,34 @@ impl Deref for NodeArg {
 
     fn deref(&self) -> &PeerRef {
         self.peer().expect("arguments are resolved before their command runs")
+    }
+}
+
+/// A value of `--bootstrap`: a list, or one node as other arguments name it.
+#[derive(Debug, Clone)]
+pub(crate) struct BootstrapArg {
+    pub(crate) list: BootstrapList,
+    /// The value as a name or a bare id. If this machine knows that node, it replaces the list.
+    pub(crate) node: Option<NodeArg>,
+}
+
+impl FromStr for BootstrapArg {
+    type Err = ParsePeerError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let node = text.parse().ok().filter(|it| match it {
+            NodeArg::Word(word) => word.is_name,
+            peer => peer.bare_id().is_some(),
+        });
+        match (text.parse(), &node) {
+            (Ok(list), _) => Ok(Self { list, node }),
+            (Err(error), None) => Err(error),
+            (Err(_), Some(it)) => {
+                let mut list = BootstrapList::default();
+                list.peers.extend(it.peer().cloned());
+                Ok(Self { list, node })
+            }
+        }
     }
 }
 
@@ -252,10 +288,12 @@ mod tests {
                 };
                 let is_named = arg
                     .get_value_names()
-                    .is_some_and(|it| it[0] == "NODE" || it[0].starts_with("NODE|"));
+                    .is_some_and(|it| it[0].starts_with("NODE") || it[0].starts_with("PEER"));
                 is_named || parses(clap::value_parser!(NodeArg).into())
             };
-            for arg in command.get_arguments().filter(takes_node) {
+            // The options of `doctor` are settings of the node, which knows no names.
+            let is_own = |arg: &&Arg| path != ["doctor"] || arg.is_positional();
+            for arg in command.get_arguments().filter(takes_node).filter(is_own) {
                 let mut words = [vec!["id-cli".to_owned()], path.clone()].concat();
                 let others =
                     command.get_positionals().filter(|it| it.is_required_set() && *it != arg);
@@ -268,7 +306,9 @@ mod tests {
                     _ => continue,
                 };
                 let args = command.node_args().unwrap();
-                let mut nodes = args.queried.iter().chain(&args.subjects);
+                let starts = args.crawl.iter().flat_map(|it| &it.bootstrap).flat_map(|it| &it.node);
+                let mut nodes =
+                    args.queried.iter().chain(&args.subjects).map(|it| &**it).chain(starts);
                 assert!(nodes.any(|it| it.peer().is_none()), "{words:?}");
                 n_checked += 1;
             }

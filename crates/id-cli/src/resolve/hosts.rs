@@ -37,7 +37,7 @@ pub(super) async fn resolve_bootstrap(
     args: &NetworkArgs,
     ctx: &CommandContext,
 ) -> Result<()> {
-    let seeds: Vec<_> = crawl.bootstrap.iter_mut().flat_map(|it| it.seeds.drain(..)).collect();
+    let seeds: Vec<_> = crawl.bootstrap.iter_mut().flat_map(|it| it.list.seeds.drain(..)).collect();
     if seeds.is_empty() {
         return Ok(());
     }
@@ -50,7 +50,7 @@ pub(super) async fn resolve_bootstrap(
             Err(error) => errors.push(error),
         }
     }
-    crawl.bootstrap.last_mut().into_iter().for_each(|list| list.peers.append(&mut found));
+    crawl.bootstrap.last_mut().into_iter().for_each(|it| it.list.peers.append(&mut found));
     let fatal = errors.pop_if(|_| start.is_none() && crawl.bootstrap_peers().next().is_none());
     errors.iter().for_each(|error| stderr::warning(&error.to_string()));
     fatal.map_or(Ok(()), |error| Err(error.into()))

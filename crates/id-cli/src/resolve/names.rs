@@ -14,6 +14,7 @@ use crate::{
     context::CommandContext,
     exit::CliError,
     known::{Known, Purpose, is_called},
+    local_node::LocalNode,
     relays::Relays,
 };
 
@@ -66,6 +67,10 @@ impl<'a> Names<'a> {
                 .with_hint(
                     "`id-cli peers` lists the known names; or give a node id, id@ip:port or a ticket",
                 ),
+            _ if self.ctx.local().addr().is_none() && LocalNode::foreign().is_some() => CliError::usage(why).with_hint(
+                "to name a peer, you need the right to read the data directory of this machine's \
+                 node: run this as its user, or give its --data-dir",
+            ),
             _ => CliError::usage(why).with_hint(crate::usage::NODE_HINT),
         }
     }

@@ -161,7 +161,7 @@ async fn check_detects_split() {
     assert_eq!(document["agreement"]["split"], false);
     assert_eq!(document["agreement"]["islands"], serde_json::json!([3]));
     assert_eq!(document.get("edges"), None);
-    let agreed = whole.id_cli(&["peers", "--check", "--progress", "plain"]);
+    let agreed = whole.id_cli(&["peers", "--check"]);
     assert_eq!(agreed.code, Some(0), "{}", agreed.err);
     assert!(agreed.err.contains("3 views: all know each other; 0 one-way"), "{}", agreed.err);
 
@@ -232,6 +232,8 @@ async fn data_dir_supplies_network_settings() {
             assert_eq!(ended.code, Some(0), "{command} {named}: {}", ended.err);
             assert!(ended.out.contains(&second[..10]), "{}", ended.out);
         }
+        let ended = nodes.id_cli(&["peers", "--bootstrap", named, "--expect", "node 0,node 2"]);
+        assert_eq!(ended.code, Some(0), "--bootstrap {named}: {}", ended.err);
     }
     // A bare address implies the local node's network.
     let addr = format!("{second}@{}", nodes.nodes[1].endpoint().bound_sockets()[0]);

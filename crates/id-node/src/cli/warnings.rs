@@ -127,3 +127,18 @@ pub(crate) fn warn_of_replaced_secret(settings: &Settings) {
         "the secret was replaced, and this node uses the new one; {what_to_do}"
     );
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keys_that_differ_in_case_get_a_warning() {
+        let warnings =
+            |keys: &[&str]| case_warnings(&Tags::new(keys.iter().map(|it| (*it, "a"))).unwrap());
+        assert!(warnings(&["role", "Site"]).is_empty());
+        assert!(
+            matches!(&warnings(&["role", "Role", "site"])[..], [it] if it.contains("`Role` and `role`"))
+        );
+    }
+}

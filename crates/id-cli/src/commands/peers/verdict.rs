@@ -26,6 +26,8 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &OutputSettings) -> Ex
     let document = &outcome.document;
     if settings.format == Format::Table && settings.progress.shows_progress() {
         stderr::note(&counts(document, &outcome.extras, &settings.only));
+    }
+    if settings.format == Format::Table && settings.progress.prints_notes() {
         views(document).iter().for_each(|said| stderr::note(said));
     }
     let wanted = Wanted {
