@@ -100,10 +100,10 @@ fn all_records() -> Vec<Record> {
     let (mut open, mut found) = (vec![Record::new(RecordState::Unknown, entry())], BTreeMap::new());
     let all = all_evidence();
     while let Some(record) = open.pop() {
-        if !found.contains_key(&key(&record)) {
+        found.entry(key(&record)).or_insert_with(|| {
             open.extend(all.iter().map(|it| after(&record, it)));
-            found.insert(key(&record), record);
-        }
+            record
+        });
     }
     found.into_values().collect()
 }
@@ -189,6 +189,13 @@ fn leave_of_an_earlier_run_explains_no_absence() {
         assert_eq!((next.state(), next.wait()), (record.state(), record.wait()));
         assert_eq!(next.search().is_some(), record.search().is_some());
     }
+}
+
+/// An isolated node has a record for each of up to 65,536 peers.
+#[test]
+#[cfg(target_pointer_width = "64")]
+fn record_stays_small() {
+    assert!(size_of::<Record>() <= 192, "{}", size_of::<Record>());
 }
 
 mod reference {

@@ -89,7 +89,9 @@ impl Surroundings {
             decisions.extend(self.decide(now, |cx| {
                 let configured = &ConfiguredPeers::default();
                 let scope = Scope { can_judge: true, is_abandoned: &|_| false, configured };
-                survey.map(|survey| liveness.scan(survey, scope, cx));
+                if let Some(survey) = survey {
+                    liveness.scan(survey, scope, cx);
+                }
                 liveness.run_challenges(cx);
             }));
             decisions.retain(|it| format!("{it:?}").contains(&format!("{peer:?}")));

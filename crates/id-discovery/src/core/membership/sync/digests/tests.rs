@@ -12,7 +12,7 @@ fn secs(n: u64) -> Duration {
 
 #[test]
 fn lasting_difference_doubles_the_wait_for_that_neighbour_only() {
-    let ([odd, other], now) = ([1, 2].map(|seed| id(seed)), secs(10));
+    let ([odd, other], now) = ([1, 2].map(id), secs(10));
     let [mut ours, mut theirs] = [1, 2].map(|seq| {
         let mut digests = Digests::default();
         digests.set_own(TableDigest::default().replace(&odd, None, Some(seq)), secs(0));
