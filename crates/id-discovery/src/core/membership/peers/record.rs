@@ -125,11 +125,13 @@ impl Record {
     /// Returns whether the record says no more than the table, and need not be stored.
     pub(super) fn is_blank(&self) -> bool {
         matches!(self.state, RecordState::Unknown | RecordState::Present)
+            && self.doubted_at.is_none()
             && self.wait.is_none()
             && self.redial.is_none()
     }
 
-    /// Returns the record for a reader that may not see the peer: only its deadlines remain.
+    /// Returns the record for a reader that may not see its entry. The wait remains, and so does the
+    /// suspicion, since the reader may get the peer's announcement under another secret.
     pub(super) fn concealed(&self) -> Self {
         let blank = Self::new(RecordState::Unknown, self.entry.clone());
         Self { doubted_at: self.doubted_at, wait: self.wait, ..blank }

@@ -309,13 +309,9 @@ fn each_secret_shows_its_own_announcements() {
     let tags = |secret, knows_former: bool| {
         let part = view.under(tag(secret), |_| knows_former).unwrap();
         assert_eq!(part.own.network_tag, tag(secret));
-        let all = part
-            .entries
-            .iter()
-            .cloned()
-            .chain(Vec::from_iter(part.gone().map(|it| it.entry.clone())));
-        let n_old = all.clone().filter(|it| it.tag() == tag("old")).count();
-        (n_old, all.count() - n_old)
+        let all: Vec<_> = part.entries.iter().chain(part.gone().map(|it| it.entry)).collect();
+        let n_old = all.iter().filter(|it| it.tag() == tag("old")).count();
+        (n_old, all.len() - n_old)
     };
     assert_eq!(
         [tags("old", true), tags("new", false), tags("new", true)],
@@ -325,6 +321,20 @@ fn each_secret_shows_its_own_announcements() {
         view.is_changing_for(tag("new"), &[]) && !view.is_changing_for(tag("new"), &[tag("old")])
     );
     assert!(view.under(tag("other"), |_| true).is_none());
+}
+
+#[test]
+fn each_secret_shows_the_same_suspects() {
+    let mut office = Office::new(2);
+    office.replace("new", true);
+    (0..2).for_each(|member| office.announce(member, "new"));
+    office.accuse(0, 1, "new");
+    for secret in ["old", "new"] {
+        let part = office.view().under(tag(secret), |_| false).unwrap();
+        let states =
+            office.members.iter().map(|it| part.peer(part.entry(&it.id()).unwrap()).state());
+        assert_eq!(Vec::from_iter(states), [PeerState::Here, PeerState::Suspected], "{secret}");
+    }
 }
 
 #[test]
