@@ -1,6 +1,10 @@
 //! The records of all peers, and the questions that they answer.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use id_proto::{SignedLeave, iroh_base::PublicKey};
 
@@ -12,29 +16,42 @@ use crate::core::membership::{Entry, Moment, Table};
 #[derive(Debug, Clone, Default)]
 pub(in crate::core::membership) struct Records {
     map: BTreeMap<PublicKey, Record>,
-    tally: Tally,
+    index: Index,
 }
 
-/// The numbers of records of each kind. Every input asks for some kinds, and usually there are none.
+/// What the records imply, kept so that no question reads them all. An isolated node has a record
+/// for each peer in its table, while the other kinds have much lower bounds, and are usually absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Tally {
+struct Index {
     states: [usize; RecordState::ALL.len()],
     suspects: usize,
     waits: usize,
-    redials: usize,
     wanted: usize,
+    unlisted: BTreeSet<PublicKey>,
+    redialled: BTreeSet<PublicKey>,
 }
 
-impl Tally {
-    fn add(&mut self, record: &Record, n: isize) {
+impl Index {
+    /// Adds a record, or subtracts it.
+    fn count(&mut self, peer: PublicKey, record: &Record, is_added: bool) {
         for (count, applies) in [
             (&mut self.states[record.state() as usize], true),
             (&mut self.suspects, record.doubted_at().is_some()),
             (&mut self.waits, record.wait().is_some()),
-            (&mut self.redials, record.redial().is_some()),
             (&mut self.wanted, record.recalls().is_wanted()),
         ] {
-            *count = count.wrapping_add_signed(if applies { n } else { 0 });
+            let n = usize::from(applies);
+            *count = if is_added { *count + n } else { *count - n };
+        }
+        for (set, applies) in [
+            (&mut self.unlisted, !record.state().is_listed()),
+            (&mut self.redialled, record.redial().is_some()),
+        ] {
+            if applies && is_added {
+                set.insert(peer);
+            } else if applies {
+                set.remove(&peer);
+            }
         }
     }
 }
@@ -42,13 +59,11 @@ impl Tally {
 impl Records {
     /// Replaces the record of a peer.
     pub(super) fn store(&mut self, peer: PublicKey, record: Record) {
-        let old = if record.is_blank() {
-            self.map.remove(&peer)
-        } else {
-            self.tally.add(&record, 1);
-            self.map.insert(peer, record)
-        };
-        old.iter().for_each(|old| self.tally.add(old, -1));
+        self.map.remove(&peer).iter().for_each(|old| self.index.count(peer, old, false));
+        if !record.is_blank() {
+            self.index.count(peer, &record, true);
+            self.map.insert(peer, record);
+        }
     }
 
     /// Hides the peers whose entries `is_shown` rejects, in a view's copy of the records.
@@ -78,7 +93,7 @@ impl Records {
     /// Returns the number of stored records whose state `selects` accepts.
     pub(in crate::core::membership) fn count(&self, selects: fn(RecordState) -> bool) -> usize {
         let states = RecordState::ALL.into_iter().filter(|it| selects(*it));
-        states.map(|it| self.tally.states[it as usize]).sum()
+        states.map(|it| self.index.states[it as usize]).sum()
     }
 
     /// Returns the stored records whose state `selects` accepts, by id.
@@ -86,7 +101,12 @@ impl Records {
         &self,
         selects: fn(RecordState) -> bool,
     ) -> impl Iterator<Item = &Record> {
-        self.map.values().filter(move |it| selects(it.state())).take(self.count(selects))
+        let is_needed = |it: RecordState| selects(it) && self.index.states[it as usize] > 0;
+        let has_listed = RecordState::ALL.into_iter().any(|it| it.is_listed() && is_needed(it));
+        let all = has_listed.then(|| self.map.values()).into_iter().flatten();
+        let unlisted = (!has_listed).then_some(&self.index.unlisted).into_iter().flatten();
+        let candidates = all.chain(unlisted.map(|peer| &self.map[peer]));
+        candidates.filter(move |it| selects(it.state())).take(self.count(selects))
     }
 
     /// Returns the gone or retired peers whose state `selects` accepts, by id.
@@ -102,12 +122,12 @@ impl Records {
         &self,
     ) -> impl Iterator<Item = (&PublicKey, Moment)> {
         let suspects = self.map.iter().filter_map(|(peer, it)| Some((peer, it.doubted_at()?)));
-        suspects.take(self.tally.suspects)
+        suspects.take(self.index.suspects)
     }
 
     /// Returns the records that have a wait, which may have ended.
     pub(super) fn with_wait(&self) -> impl Iterator<Item = (&PublicKey, &Record)> {
-        self.map.iter().filter(|(_, it)| it.wait().is_some()).take(self.tally.waits)
+        self.map.iter().filter(|(_, it)| it.wait().is_some()).take(self.index.waits)
     }
 
     /// Returns the peers that have been missing since a restart or an isolation, and may still appear.
@@ -121,11 +141,15 @@ impl Records {
 
     /// Returns the peers that are redialled, including those that have left.
     pub(super) fn redialled(&self) -> impl Iterator<Item = (&Record, &Redial)> {
-        self.map.values().filter_map(|it| Some((it, it.redial()?))).take(self.tally.redials)
+        self.index
+            .redialled
+            .iter()
+            .map(|peer| &self.map[peer])
+            .filter_map(|it| Some((it, it.redial()?)))
     }
 
     pub(super) fn n_redialled(&self) -> usize {
-        self.tally.redials
+        self.index.redialled.len()
     }
 
     /// Returns the last entries of the peers that vanished without a leave, and are redialled.
@@ -135,19 +159,21 @@ impl Records {
 
     /// Returns the lost peers that are due for a recall.
     pub(super) fn to_recall(&self) -> impl Iterator<Item = &Record> {
-        self.map.values().filter(|it| it.recalls().is_wanted()).take(self.tally.wanted)
+        self.select(|it| it == RecordState::Lost)
+            .filter(|it| it.recalls().is_wanted())
+            .take(self.index.wanted)
     }
 
     pub(super) fn n_to_recall(&self) -> usize {
-        self.tally.wanted
+        self.index.wanted
     }
 
     pub(in crate::core::membership) fn is_suspect(&self, peer: &PublicKey) -> bool {
-        self.tally.suspects > 0 && self.get(peer).is_some_and(|it| it.doubted_at().is_some())
+        self.index.suspects > 0 && self.get(peer).is_some_and(|it| it.doubted_at().is_some())
     }
 
     fn n_out_of_reach(&self) -> usize {
-        self.tally.states[RecordState::OutOfReach as usize]
+        self.index.states[RecordState::OutOfReach as usize]
     }
 
     pub(in crate::core::membership) fn has_out_of_reach(&self) -> bool {
@@ -220,17 +246,17 @@ impl Records {
         }
     }
 
-    /// Asserts that the tally is right, and that the records agree with the table.
+    /// Asserts that the index is right, and that the records agree with the table.
     #[cfg(test)]
     pub(in crate::core::membership) fn check_invariants(&self, table: &Table) {
-        let mut tally = Tally::default();
+        let mut index = Index::default();
         for (peer, record) in &self.map {
-            tally.add(record, 1);
+            index.count(*peer, record, true);
             assert!(!record.is_blank() && record.entry().node_id() == *peer);
             assert_eq!(record.state().is_listed(), table.contains(peer), "{record:?}");
         }
-        assert_eq!(tally, self.tally);
-        assert!(tally.redials <= super::redial::MAX_LOST);
+        assert_eq!(index, self.index);
+        assert!(index.redialled.len() <= super::redial::MAX_LOST);
         let bounded = [RecordState::is_departed, RecordState::is_retired];
         assert!(bounded.into_iter().all(|it| self.count(it) <= super::retention::MAX_GONE));
     }
