@@ -56,7 +56,11 @@ updated=$(block=$block awk -v begin="$begin" -v end="$end" '
 # The file is written in place, because a container's /etc/hosts cannot be replaced.
 old=$(cat <"$file")
 [ "$updated" = "$old" ] || printf '%s\n' "$updated" >"$file" || {
-    printf '%s\n' "$old" >"$file"
-    echo "error: cannot write $file; it has its old lines" >&2
+    printf '%s\n' "$old" >"$file" || true
+    if [ "$old" = "$(cat <"$file")" ]; then
+        echo "error: cannot write $file; it has its old lines" >&2
+    else
+        printf '%s\n' "error: cannot write $file, or restore it. These were its lines:" "$old" >&2
+    fi
     exit 1
 }
