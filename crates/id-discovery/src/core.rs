@@ -1,7 +1,8 @@
 //! Layer 1: the protocol as state machines.
 //!
 //! Nothing here does I/O, reads a clock or uses global randomness. Time and seeds are arguments, so
-//! the runtime and the simulator drive the same code. [`overlay::Core`] is the entry point.
+//! the runtime and the simulator drive the same code. [`overlay::Core`] is the entry point for the
+//! peers, and [`trust::Trust`] for the roster and the secrets.
 
 pub(crate) mod access;
 pub(crate) mod backoff;
@@ -11,28 +12,26 @@ pub(crate) mod failure_detector;
 pub(crate) mod hubs;
 mod interface;
 pub(crate) mod keyring;
-pub(crate) mod keyring_sync;
 pub mod membership;
 pub(crate) mod overlay;
 pub(crate) mod rate_limit;
 pub(crate) mod reconcile;
 pub(crate) mod reconnect;
 pub(crate) mod roster;
-pub(crate) mod roster_links;
 pub(crate) mod rotation;
 pub(crate) mod scale;
 pub(crate) mod standing;
-pub(crate) mod sync_queue;
 pub(crate) mod timings;
+pub(crate) mod trust;
 
 pub(crate) use self::{
     access::AccessList,
     backoff::with_jitter,
     counters::Counts,
     event::{Peer, PeerEvent, RegisterError},
-    keyring_sync::KeyringHint,
     membership::{Now, View},
     rate_limit::{Bucket, PeerBuckets, Rate, make_room},
+    trust::KeyringHint,
 };
 
 use id_proto::iroh_base::{EndpointAddr, RelayUrl, TransportAddr};

@@ -42,7 +42,7 @@ use iroh::{
     protocol::{AcceptError, IncomingFilter, IncomingFilterOutcome, ProtocolHandler},
 };
 pub(crate) use listing::MAX_SYNC_ENTRIES;
-pub(crate) use secrets::{ChangeRequest, SecretsChange, SecretsHandle};
+pub(crate) use secrets::{ChangeRequest, SecretsHandle};
 use tokio::{
     sync::Semaphore,
     task::JoinSet,

@@ -16,11 +16,13 @@
 
 mod convergence;
 mod faults;
+mod fleet;
 #[cfg(unix)]
 mod histories;
 mod node;
 mod presence;
 mod processor;
+mod stand_ins;
 mod sync;
 mod tags;
 mod tests;

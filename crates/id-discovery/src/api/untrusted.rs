@@ -138,7 +138,7 @@ pub fn roster_file(roster: &Roster) -> Vec<u8> {
 
 /// Adds a peer's records to `roster`, and drops those that have expired by `now`.
 pub fn merge_records(roster: &mut Roster, records: Vec<SignedRecord>, now: u64) {
-    roster.merge(records, now);
+    roster.receive(records, crate::core::roster::Via::Import, now);
     while roster.expire(now) {}
 }
 

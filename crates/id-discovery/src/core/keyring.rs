@@ -19,13 +19,17 @@ mod sharing;
 use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::{
-    Network, NetworkTag, SecretState, SignedKeyring,
+    ErrorCode, Network, NetworkTag, SecretState, SignedKeyring,
     iroh_base::PublicKey,
     roster::{Summary, Unfinished},
 };
 
 use self::history::SecretHistory;
-pub(crate) use self::{admission::Admission, changes::SigningKeys, sharing::Restrictions};
+pub(crate) use self::{
+    admission::Admission,
+    changes::SigningKeys,
+    sharing::{Caller, Restrictions},
+};
 use super::roster::{Currency, JoinRefusal, Roster, RosterRefusal};
 use super::rotation::Follow;
 
@@ -85,8 +89,21 @@ pub(crate) enum Refusal {
     Join(#[from] JoinRefusal),
 }
 
-/// The secrets of a node's network.
-#[derive(Debug)]
+impl Refusal {
+    /// Returns the code of the error response.
+    pub(crate) fn code(self) -> ErrorCode {
+        match self {
+            Self::NoKey | Self::Unsaved => ErrorCode::Internal,
+            Self::Roster(RosterRefusal::NotOperator) => ErrorCode::NotOperator,
+            Self::Join(JoinRefusal::Unknown) => ErrorCode::NotFound,
+            Self::NotMember | Self::Join(_) => ErrorCode::NotMember,
+            _ => ErrorCode::Malformed,
+        }
+    }
+}
+
+/// The secrets of a node's network. A clone shares the roster and the keyrings.
+#[derive(Debug, Clone)]
 pub(crate) struct Secrets {
     me: PublicKey,
     configured: ActiveNetworks,
@@ -218,8 +235,7 @@ impl Secrets {
     /// Returns the networks that the node should be in.
     pub(crate) fn wanted(&self) -> ActiveNetworks {
         let with = |state| self.networks.iter().filter(move |it| it.1 == state).map(|it| &it.0);
-        let used = with(SecretState::Used).next().or(self.successor.as_ref());
-        let used = used.unwrap_or(&self.configured.used).clone();
+        let used = self.used().clone();
         // Secrets that only the local configuration accepts stay accepted, unless an operator has
         // removed them. A member that has lost its keyring has to assume that.
         let is_own = |it: &&Network| {
@@ -310,6 +326,11 @@ impl Secrets {
         self.keyring.as_ref()
     }
 
+    #[cfg(test)]
+    pub(crate) fn rivals(&self) -> &[SignedKeyring] {
+        &self.rivals
+    }
+
     /// Returns the keyring's version, or 0 without a keyring.
     pub(crate) fn version(&self) -> u64 {
         self.keyring.as_ref().map_or(0, |keyring| keyring.version)
@@ -339,6 +360,20 @@ impl Secrets {
 
     pub(crate) fn lacks_roster(&self) -> bool {
         self.lacks_roster
+    }
+
+    /// Returns the state that a response can change without changing the summary.
+    pub(crate) fn doubts(&self) -> (bool, bool) {
+        (self.lacks_roster, self.is_refused())
+    }
+
+    pub(crate) fn is_private(&self) -> bool {
+        self.used().is_private()
+    }
+
+    fn used(&self) -> &Network {
+        let keyring = self.networks.iter().find(|it| it.1 == SecretState::Used).map(|it| &it.0);
+        keyring.or(self.successor.as_ref()).unwrap_or(&self.configured.used)
     }
 
     /// Returns the digest of the state that nodes exchange.
@@ -374,9 +409,9 @@ impl Secrets {
         self.unsaved_secrets.retain(|tag| !(is_saved && covered.contains(tag)));
     }
 
-    /// Marks the state as unsaved, so that it is written again.
-    pub(crate) fn require_save(&mut self) {
-        self.is_unsaved = true;
+    /// Returns the networks whose secret a restart would lose.
+    pub(crate) fn unsaved_secrets(&self) -> &BTreeSet<NetworkTag> {
+        &self.unsaved_secrets
     }
 
     /// Returns the work that is left for this node or for an operator's node.

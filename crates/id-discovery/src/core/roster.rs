@@ -1,14 +1,15 @@
 //! The roster: the signed records that say which nodes are members, and under which names.
 //!
 //! Sans-IO. Merging is a set union, and all state is a function of the set, so nodes with the same
-//! records agree regardless of their order of arrival. [`authority`] decides which records
-//! count, [`state`] derives the members from them, and [`retention`] bounds the set.
+//! records agree regardless of their order of arrival. The [`door`] decides which received records
+//! are added, [`authority`] which of them count, [`state`] derives the members from them, and [`retention`] bounds the set.
 
 mod admissions;
 mod append;
 mod authority;
 mod changes;
 mod closure;
+mod door;
 mod join_refusal;
 mod leases;
 mod names;
@@ -38,7 +39,7 @@ pub use self::{
     state::{Former, Invite, InviteState, Member, Removal},
 };
 pub(crate) use self::{
-    closure::Currency, join_refusal::JoinRefusal, leases::invitation_in, names::with_id,
+    closure::Currency, door::Via, join_refusal::JoinRefusal, leases::invitation_in, names::with_id,
     reserved::ReservedNames,
 };
 
@@ -140,8 +141,9 @@ impl Roster {
         }))
     }
 
-    /// Adds records that are signed for this roster. Returns whether it changed.
-    pub(crate) fn merge(&mut self, records: Vec<SignedRecord>, now: u64) -> bool {
+    /// Adds records that are signed for this roster, and have passed the [`door`]. Returns whether
+    /// it changed.
+    fn merge(&mut self, records: Vec<SignedRecord>, now: u64) -> bool {
         let is_new = |it: &SignedRecord| !self.0.records.contains_key(&it.hash());
         let new: Records = records.into_iter().filter(is_new).map(|it| (it.hash(), it)).collect();
         !new.is_empty()

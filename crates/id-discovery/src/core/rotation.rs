@@ -1,12 +1,5 @@
-//! The decisions of a node whose secret or roster changes.
+//! The topics of a node whose secret changes.
 
-pub(crate) mod freshness;
-mod leases;
 mod switch;
-mod syncer;
 
-pub(crate) use self::{
-    leases::Leases,
-    switch::{Follow, Switch, opens_link},
-    syncer::Syncer,
-};
+pub(crate) use self::switch::{Follow, Switch, opens_link};

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::wire::PING;
 use crate::core::{
     membership::TableStatus,
-    roster_links::{MAX_RECORDS, RosterUpdate},
+    trust::links::{MAX_RECORDS, RosterUpdate},
 };
 
 /// Maximum number of peers in a referral. Origin: a node needs three neighbours.
@@ -94,7 +94,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::roster_links::UpdateKind;
+    use crate::core::trust::links::UpdateKind;
     use crate::gossip::wire::{FrameRules, MAX_FRAME, Message, decode};
 
     fn update(kind: UpdateKind, records: Vec<Vec<u8>>) -> Notice {

@@ -187,7 +187,7 @@ impl Responder {
 
     /// Returns the network's roster, if it has one.
     pub fn roster(&self) -> Option<Roster> {
-        self.secrets.get()?.lock().roster().cloned()
+        self.secrets.get()?.current().roster().cloned()
     }
 
     /// Returns the counters and the table's gauges.

@@ -16,11 +16,11 @@ use super::{
     dispatch::{malformed, send_items},
     handlers::not_a_member,
     networks::Networks,
-    secrets::{KeyringResponse, SecretsChange, SecretsHandle},
+    secrets::{KeyringResponse, SecretsHandle},
 };
 use crate::core::{
-    keyring::{Refusal, Secrets},
-    roster::{JoinRefusal, RosterRefusal},
+    keyring::{Caller, Refusal, Secrets},
+    trust::Change,
 };
 
 /// Longest chunk of a keyring, in bytes. Origin: fits into a page with its overhead.
@@ -46,7 +46,7 @@ impl KeyringCall<'_> {
     ) -> Result<(), SendError> {
         let secrets = self.secrets(|it| it.is_proven(&self.caller, request.proof.as_slice()));
         let response = secrets.and_then(|secrets| match self.is_owner() {
-            true => Ok(secrets.for_owner()),
+            true => secrets.for_owner().map_err(refused),
             false if !self.callers.charge_list(self.caller, Instant::now()) => Err(busy()),
             false => secrets.for_member(&self.caller, request).map_err(refused),
         });
@@ -70,8 +70,8 @@ impl KeyringCall<'_> {
             if !is_member {
                 return Err(not_a_member());
             }
-            self.change_as_owner(&secrets, SecretsChange::Secrets(request.change)).await?;
-            Ok(keyring_items(&secrets.for_owner()))
+            self.change_as_owner(&secrets, Change::Secrets(request.change)).await?;
+            Ok(keyring_items(&secrets.for_owner().map_err(refused)?))
         };
         send_items(&pages, response.await).await
     }
@@ -81,7 +81,10 @@ impl KeyringCall<'_> {
         let secrets = self.secrets(|it| it.is_subject_of(&self.caller, request));
         let response = secrets.and_then(|secrets| {
             if self.is_owner() {
-                return Ok(secrets.lock().difference(request));
+                return secrets
+                    .current()
+                    .respond(Caller::Owner, request, secrets.now())
+                    .map_err(refused);
             }
             // One change causes a few requests, and changes come in bursts.
             if !self.callers.charge_import(self.caller, Instant::now()) {
@@ -104,9 +107,9 @@ impl KeyringCall<'_> {
                 return Err(busy());
             }
             let secrets = self.secrets(|it| it.is_signed_for_roster(&request.record))?;
-            let change = SecretsChange::Join(self.caller, request.record.into_vec());
+            let change = Change::Join(self.caller, request.record.into_vec());
             secrets.change(change).await.map_err(refused)?;
-            secrets.for_new_member(&self.caller).map_err(refused)
+            secrets.current().welcome(&self.caller, secrets.now()).map_err(refused)
         };
         send_sync(&pages, response.await).await
     }
@@ -120,8 +123,8 @@ impl KeyringCall<'_> {
         let response = async {
             let change = RosterChange::decode(&request.change).map_err(malformed)?;
             let secrets = self.secrets(|it| it.roster().is_some())?;
-            self.change_as_owner(&secrets, SecretsChange::Roster(change)).await?;
-            Ok(secrets.lock().header())
+            self.change_as_owner(&secrets, Change::Roster(change)).await?;
+            Ok(secrets.current().header())
         };
         send_sync(&pages, response.await).await
     }
@@ -129,7 +132,7 @@ impl KeyringCall<'_> {
     async fn change_as_owner(
         &self,
         secrets: &SecretsHandle,
-        change: SecretsChange,
+        change: Change,
     ) -> Result<(), RpcResponse> {
         if !self.is_owner() {
             let why = "changing secrets requires read access to the node's data directory";
@@ -155,15 +158,7 @@ fn busy() -> RpcResponse {
 }
 
 fn refused(refusal: Refusal) -> RpcResponse {
-    let code = match refusal {
-        Refusal::NotMember => return not_a_member(),
-        Refusal::NoKey | Refusal::Unsaved => ErrorCode::Internal,
-        Refusal::Roster(RosterRefusal::NotOperator) => ErrorCode::NotOperator,
-        Refusal::Join(JoinRefusal::Unknown) => ErrorCode::NotFound,
-        Refusal::Join(_) => ErrorCode::NotMember,
-        _ => ErrorCode::Malformed,
-    };
-    RpcResponse::error(code, refusal)
+    RpcResponse::error(refusal.code(), refusal)
 }
 
 fn keyring_items(response: &KeyringResponse) -> Vec<Vec<u8>> {

@@ -104,7 +104,7 @@ impl Responder {
 
     pub(super) fn judge<T>(&self, view: &View, judge: impl FnOnce(Listing<'_>) -> T) -> T {
         let (channels, now) = (self.search_channels(), self.clock.now());
-        let secrets = self.secrets.get().map(SecretsHandle::lock);
+        let secrets = self.secrets.get().map(SecretsHandle::current);
         judge(Listing { view, secrets: secrets.as_deref(), channels, now })
     }
 

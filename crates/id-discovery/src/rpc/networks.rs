@@ -127,7 +127,7 @@ impl Networks {
 
     pub(crate) fn remove_secrets(&self, secrets: &SecretsHandle) {
         let mut all = self.0.secrets.write().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|it| !Arc::ptr_eq(&it.secrets, &secrets.secrets));
+        all.retain(|it| !it.secrets.same_channel(&secrets.secrets));
     }
 
     /// Selects the secrets for a request: the ones that match `is_for`, else those of the first
@@ -138,14 +138,14 @@ impl Networks {
         if let [only] = &all[..] {
             return Some(only.clone());
         }
-        let private = || all.iter().find(|it| it.lock().wanted().used.is_private());
-        all.iter().find(|it| is_for(&it.lock())).or_else(private).or(all.first()).cloned()
+        let private = || all.iter().find(|it| it.current().is_private());
+        all.iter().find(|it| is_for(&it.current())).or_else(private).or(all.first()).cloned()
     }
 
     /// Returns whether a caller with this ALPN wants to join one of the rosters.
     pub(crate) fn is_join_hint(&self, alpn: &[u8]) -> bool {
         self.0.secrets.read().unwrap_or_else(PoisonError::into_inner).iter().any(|it| {
-            let secrets = it.lock();
+            let secrets = it.current();
             secrets.roster().is_some_and(|it| it.id().join_alpn(&secrets.me()) == alpn)
         })
     }

@@ -25,7 +25,7 @@ impl Service {
         first: Option<Stream>,
     ) -> Option<()> {
         let secrets = self.networks.secrets_for(|it| it.is_revoked(&caller))?;
-        secrets.lock().roster()?.revoked().get(&caller)?;
+        secrets.current().roster()?.revoked().get(&caller)?;
         let _guard = self.callers.enter(caller, host)?;
         let notify = async {
             let (send, mut recv) = match first {
@@ -37,7 +37,7 @@ impl Service {
                 return None;
             };
             self.callers.charge_list(caller, Instant::now()).then_some(())?;
-            let notice = secrets.lock().revocation_notice(&caller, request.summary)?;
+            let notice = secrets.current().revocation_notice(&caller, request.summary)?;
             send_items(&mpsc::Sender::from(send), Ok(notice.items())).await.ok()?;
             // Closing now would discard the response.
             connection.closed().await;

@@ -1,36 +1,23 @@
 //! The service's handle to the node's secrets and roster.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use id_proto::{
-    KeyringRequest, SecretChange, SignedKeyring, SyncRequest,
-    iroh_base::PublicKey,
-    roster::{BucketDigests, RosterChange, Summary, SyncResponse},
+    KeyringRequest, SignedKeyring, SyncRequest, iroh_base::PublicKey, roster::SyncResponse,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     core::{
         KeyringHint, View,
-        keyring::{Refusal, Secrets},
+        keyring::{Caller, Refusal, Secrets},
+        trust::{Change, Reply},
     },
     net::{Clock, KeyringHints},
 };
 
-/// A change that has to be signed or saved.
-#[derive(Debug)]
-pub(crate) enum SecretsChange {
-    Secrets(SecretChange),
-    Roster(RosterChange),
-    /// A caller, and its unverified join record.
-    Join(PublicKey, Vec<u8>),
-}
-
 /// A change, and the channel for its result.
-pub(crate) type ChangeRequest = (SecretsChange, oneshot::Sender<Result<(), Refusal>>);
+pub(crate) type ChangeRequest = (Change, oneshot::Sender<Reply>);
 
 /// The content of a response to `Keyring`.
 #[derive(Debug)]
@@ -42,7 +29,7 @@ pub(crate) struct KeyringResponse {
 /// A shared handle to the node's secrets, for request handlers. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct SecretsHandle {
-    pub(crate) secrets: Arc<Mutex<Secrets>>,
+    pub(crate) secrets: watch::Receiver<Arc<Secrets>>,
     pub(crate) view: watch::Receiver<Arc<View>>,
     pub(crate) clock: Clock,
     pub(crate) changes: mpsc::Sender<ChangeRequest>,
@@ -50,8 +37,9 @@ pub(crate) struct SecretsHandle {
 }
 
 impl SecretsHandle {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Secrets> {
-        self.secrets.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns the state that was last published. This never waits for a change in progress.
+    pub(crate) fn current(&self) -> Arc<Secrets> {
+        self.secrets.borrow().clone()
     }
 
     /// Authorizes the caller, and returns the keyring if it is newer than the caller's.
@@ -60,16 +48,17 @@ impl SecretsHandle {
         caller: &PublicKey,
         request: &KeyringRequest,
     ) -> Result<KeyringResponse, Refusal> {
-        let (secrets, is_known) = (self.lock(), || self.is_known(caller));
-        let proof = request.proof.as_ref();
-        let keyring = secrets.tell(caller, proof, request.version, is_known, self.now())?;
-        Ok(KeyringResponse { operators: secrets.operators(), keyring: keyring.cloned() })
+        let secrets = self.current();
+        let keyring = secrets.tell(self.peer(caller), request.proof.as_ref(), self.now())?;
+        let keyring = keyring.filter(|it| it.version > request.version).cloned();
+        Ok(KeyringResponse { operators: secrets.operators(), keyring })
     }
 
-    /// Returns the keyring unconditionally, for the owner of the data directory.
-    pub(crate) fn for_owner(&self) -> KeyringResponse {
-        let secrets = self.lock();
-        KeyringResponse { operators: secrets.operators(), keyring: secrets.keyring().cloned() }
+    /// Returns the keyring, for the owner of the data directory.
+    pub(crate) fn for_owner(&self) -> Result<KeyringResponse, Refusal> {
+        let secrets = self.current();
+        let keyring = secrets.tell(Caller::Owner, None, self.now())?.cloned();
+        Ok(KeyringResponse { operators: secrets.operators(), keyring })
     }
 
     /// Authorizes the caller, and returns what it lacks. A notice is passed on to the task.
@@ -78,35 +67,29 @@ impl SecretsHandle {
         caller: &PublicKey,
         request: &SyncRequest,
     ) -> Result<SyncResponse, Refusal> {
-        let response =
-            self.lock().respond(caller, request, || self.is_known(caller), self.now())?;
-        if request.buckets.is_none() && request.summary != response.summary {
+        let response = self.current().respond(self.peer(caller), request, self.now())?;
+        if let Some(hint) = KeyringHint::of_request(*caller, request, &response) {
             // If the queue is full, the hints in it are enough.
-            let _ = self.hints.try_send(KeyringHint::Notice(*caller, request.summary));
+            let _ = self.hints.try_send(hint);
         }
         Ok(response)
     }
 
-    /// Returns the whole roster and the keyrings, unless the caller was revoked since it joined.
-    pub(crate) fn for_new_member(&self, caller: &PublicKey) -> Result<SyncResponse, Refusal> {
-        let (summary, buckets) = (Summary::default(), Some(BucketDigests::default()));
-        self.sync(caller, &SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets })
-    }
-
     /// Makes a change, and waits until it is applied.
-    pub(crate) async fn change(&self, change: SecretsChange) -> Result<(), Refusal> {
+    pub(crate) async fn change(&self, change: Change) -> Reply {
         let (done, changed) = oneshot::channel();
         // The task ends only when the node stops.
         let _ = self.changes.send((change, done)).await;
         changed.await.unwrap_or(Err(Refusal::Unsaved))
     }
 
-    fn is_known(&self, caller: &PublicKey) -> bool {
+    fn peer<'a>(&self, id: &'a PublicKey) -> Caller<'a> {
         let view = self.view.borrow();
-        view.entry(caller).is_some() || view.gone_entry(caller).is_some()
+        Caller::Peer { id, is_known: view.entry(id).is_some() || view.gone_entry(id).is_some() }
     }
 
-    fn now(&self) -> u64 {
+    /// Returns the Unix time in seconds.
+    pub(super) fn now(&self) -> u64 {
         self.clock.now().unix.as_secs()
     }
 }

@@ -92,6 +92,12 @@ impl ClaimedHost {
 }
 
 impl Host {
+    /// Returns the role of a network whose configuration has `role`. An observing endpoint observes
+    /// all its networks.
+    pub(super) fn role_for(&self, role: Role) -> Role {
+        if self.role == Role::Observer { self.role } else { role }
+    }
+
     fn new(
         endpoint: Endpoint,
         config: &NodeConfig,

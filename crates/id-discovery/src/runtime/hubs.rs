@@ -171,7 +171,7 @@ impl HubTask {
     /// Updates `table` with the hubs in the peer table, and returns the time until the next scan.
     fn scan(&self, table: &mut HubTable, random: f64) -> Duration {
         let (context, view) = (self.context(), self.secrets.view.borrow().clone());
-        let (roster, now) = (self.secrets.lock().roster().cloned(), context.clock.now());
+        let (roster, now) = (self.secrets.current().roster().cloned(), context.clock.now());
         let (me, policy) = (context.endpoint.id(), context.policy_at(&context.own_addr()));
         let may_return = |id: &PublicKey| {
             let is_unknown = view.entry(id).is_none() && *id != me;

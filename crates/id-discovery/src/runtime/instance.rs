@@ -58,6 +58,11 @@ impl Instance {
         self.served.borrow().iter().map(|it| it.responder.network.clone()).collect()
     }
 
+    /// Returns the tags of the same networks.
+    pub(crate) fn tags(&self) -> Vec<id_proto::NetworkTag> {
+        self.served.borrow().iter().map(|it| it.responder.network.tag()).collect()
+    }
+
     /// Returns the responder of the secret in use.
     pub(crate) fn responder(&self) -> Arc<Responder> {
         self.served.borrow()[0].responder.clone()

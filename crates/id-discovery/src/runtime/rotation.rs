@@ -2,25 +2,23 @@
 //!
 //! For a while the node is in the topics of both secrets, with one table. An operator adds a secret,
 //! switches to it, and removes the old one. Each step produces a new keyring, which spreads from node
-//! to node:
+//! to node.
 //!
-//! 1. [`sync`] fetches it, with the roster's records, from a peer that has sent a notice or
-//!    announces a newer version.
-//! 2. [`crate::core::keyring`] validates it, and decides which callers may fetch it.
-//! 3. The [`task`] saves it by the [`saver`], and applies its revocations.
-//! 4. The core's [`Switch`](crate::core::rotation::Switch) enters and leaves the topics.
+//! The core's [`Trust`](crate::core::trust::Trust) decides each step, and the [`task`] performs it:
+//! [`sync`] makes its requests, [`storage`] writes its files, and the core's
+//! [`Switch`](crate::core::rotation::Switch) enters and leaves the topics.
 //!
 //! A revocation replaces the secret in one step. Until the old topic is left, it serves only
 //! members.
 
 pub mod enrolment;
 mod reader;
-mod saver;
 mod standing_log;
 mod start;
 mod storage;
 mod sync;
 mod task;
+mod warnings;
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,17 +29,15 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
+pub use self::reader::{NetworkChanges, Reader};
 pub(crate) use self::start::{Launch, Prepared};
 use self::task::Request;
-pub use self::{
-    reader::{NetworkChanges, Reader},
-    start::SecretSettings,
-};
 use super::{
     gate::Gate,
     host::{ClaimedHost, Host},
     instance::Instance,
 };
+pub use crate::core::trust::SecretSettings;
 use crate::{gossip::AppTopics, rpc::SecretsHandle, store::data_dir::keyring::SecretsClaim};
 
 /// Timeout for stopping the task after a leave. Origin: a guess; it may have a file to write.
@@ -110,12 +106,12 @@ impl Rotation {
 
     /// Returns whether the secret of `network` is or was accepted.
     pub(crate) fn knows(&self, network: &Network) -> bool {
-        self.served.handle.lock().knows(network.tag())
+        self.served.handle.current().knows(network.tag())
     }
 
     /// Returns whether the configured secret was replaced.
     pub(crate) fn is_configured_replaced(&self) -> bool {
-        self.served.handle.lock().is_configured_replaced()
+        self.served.handle.current().is_configured_replaced()
     }
 
     pub(crate) fn node(&self) -> &Arc<Instance> {

@@ -1,5 +1,5 @@
-//! Decides which received records and keyrings are accepted. Among members, their sender is
-//! irrelevant.
+//! Decides which received keyrings are accepted, whatever their sender, and hands received records
+//! to the roster.
 //!
 //! The keyring that includes more revocations wins, and otherwise the newer one. A valid keyring
 //! that can neither replace ours nor be ignored is kept as a *rival*, until an operator's node
@@ -15,7 +15,7 @@ use id_proto::{
 };
 
 use super::Secrets;
-use crate::core::roster::Roster;
+use crate::core::roster::{Roster, Via};
 
 /// The treatment of a received keyring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,69 +29,57 @@ impl Secrets {
     /// Merges the response to a pull from `peer`. Returns whether anything changed. `now` is the
     /// Unix time in seconds.
     ///
-    /// A machine that has missed the revocation of its invitation signs itself a new lease. A peer
-    /// that is not on the roster therefore cannot deliver a lease by a revoked invitation, unless
-    /// its keyring was signed after that revocation. With such a keyring, it may be a running
-    /// member whose renewals this node has missed.
+    /// With a roster, keyrings are accepted only together with the sender's records. Every holder
+    /// of a secret then knows the revocations that its signer knew.
     pub(crate) fn merge_from(
         &mut self,
         peer: &PublicKey,
-        mut response: SyncResponse,
+        response: SyncResponse,
         now: u64,
     ) -> bool {
         // The peer may have been revoked while the request was in flight.
         if self.is_revoked(peer) {
             return false;
         }
-        if let Some(roster) = self.roster.as_ref().filter(|_| !self.is_listed(peer, now)) {
-            let theirs = response.keyrings.first().filter(|it| self.is_valid(it));
-            let has_followed = |key| theirs.is_some_and(|it| roster.is_revoked_in(it, &key));
-            response.records.retain(|it| roster.bypassed_by(it, now).is_none_or(has_followed));
-        }
-        self.merge(response, now)
-    }
-
-    /// Merges records and keyrings, whatever their sender. Returns whether anything changed.
-    ///
-    /// With a roster, keyrings are accepted only together with the sender's records. Every holder
-    /// of a secret then knows the revocations that its signer knew.
-    pub(crate) fn merge(&mut self, response: SyncResponse, now: u64) -> bool {
         let before = (self.summary(), self.revoking.is_some());
         let SyncResponse { summary, operators, records, keyrings, .. } = response;
+        let via = Via::Pull(peer, keyrings.first().filter(|it| self.is_valid(it)).map(|it| &**it));
         match (&mut self.roster, summary.roster) {
             (Some(roster), theirs) if theirs != Some(roster.id()) => return false,
             (Some(_), _) if operators.is_empty() && keyrings.is_empty() => {
                 self.review_revocation(records, now);
             }
-            (Some(roster), _) => self.is_unsaved |= roster.merge(records, now),
+            (Some(roster), _) => self.is_unsaved |= roster.receive(records, via, now),
             (None, Some(id)) => self.offer_roster(id, records, keyrings.first(), now),
             (None, None) => {}
         }
         if let Some(theirs) = keyrings.first().filter(|it| self.yields_to(it, &operators)) {
             self.set(theirs.clone());
         }
-        keyrings.into_iter().for_each(|keyring| self.consider(keyring));
-        self.review_rivals();
+        self.merge_keyrings(keyrings);
         self.review_revocation(Vec::new(), now);
         self.lacks_roster = self.roster.is_none() && summary.roster.is_some();
         (self.summary(), self.revoking.is_some()) != before
     }
 
+    /// Adopts the best of `keyrings`, and keeps the rivals.
+    pub(crate) fn merge_keyrings(&mut self, keyrings: Vec<SignedKeyring>) {
+        keyrings.into_iter().for_each(|keyring| self.consider(keyring));
+        self.review_rivals();
+    }
+
     /// Merges the admissions that the neighbour `peer` has pushed. Returns whether the roster
-    /// changed. A push has no keyring, so the leases that [need one](Self::merge_from) are left to
-    /// a pull.
+    /// changed.
     pub(crate) fn merge_admissions(
         &mut self,
         peer: &PublicKey,
         encoded: &[Vec<u8>],
         now: u64,
     ) -> bool {
-        let is_member = self.is_listed(peer, now);
         let Some(roster) = &mut self.roster else { return false };
-        let mut records = roster.verify_admissions(encoded);
-        records.retain(|it| is_member || roster.bypassed_by(it, now).is_none());
+        let records = roster.verify_admissions(encoded);
         let deadline = records.iter().map(|it| roster.save_deadline(it, now)).min();
-        if !roster.merge(records, now) {
+        if !roster.receive(records, Via::Push(peer), now) {
             return false;
         }
         self.save_at = self.save_at.into_iter().chain(deadline).min();

@@ -10,7 +10,7 @@ use id_proto::{
     roster::{Admission, RosterChange, SignedRecord},
 };
 
-use super::{MAX_MEMBERS, Refusal, Secrets};
+use super::{ActiveNetworks, MAX_MEMBERS, PersistedSecrets, Refusal, Secrets};
 use crate::core::{
     roster::{Currency, JoinRefusal, Roster, RosterRefusal},
     timings::HANDOVER,
@@ -119,6 +119,21 @@ impl Secrets {
         Ok(())
     }
 
+    /// Founds `network` with a roster, in which this node is the only member and has `name`.
+    pub(crate) fn found(
+        network: Network,
+        keys: &SigningKeys,
+        name: Option<String>,
+        now: Duration,
+    ) -> Result<Self, Refusal> {
+        let (me, trusted) = (keys.identity.public(), keys.operator.iter().map(SecretKey::public));
+        let configured = ActiveNetworks { used: network, accepted: Vec::new() };
+        let mut secrets = Self::new(me, configured, trusted.collect(), PersistedSecrets::default());
+        secrets.adopt_roster(&[(me, name)], keys, now)?;
+        secrets.update_admission();
+        Ok(secrets)
+    }
+
     /// Founds a roster that admits `members` and keeps the keyring's exclusions. The secret stays.
     fn adopt_roster(
         &mut self,
@@ -150,9 +165,9 @@ impl Secrets {
         let is_ready = self.keyring.is_some() && !self.is_behind;
         let roster = self.roster.as_mut().filter(|_| is_ready).ok_or(JoinRefusal::Unknown)?;
         let record = SignedRecord::decode(roster.id(), record).ok();
-        let record = record.filter(|it| it.author == *caller).ok_or(JoinRefusal::Unknown)?;
+        let record = record.ok_or(JoinRefusal::Unknown)?;
         let before = roster.digest();
-        roster.sponsor(record, now.as_secs())?;
+        roster.sponsor(caller, record, now.as_secs())?;
         self.is_unsaved |= roster.digest() != before;
         Ok(())
     }

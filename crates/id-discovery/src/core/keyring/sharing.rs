@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use id_proto::{
     MembershipProof, Network, NetworkTag, SecretState, SignedKeyring, SyncRequest,
     iroh_base::PublicKey,
-    roster::{SignedRecord, Summary, SyncResponse},
+    roster::{BucketDigests, SignedRecord, Summary, SyncResponse},
 };
 
 use super::{MAX_MEMBERS, Refusal, Secrets};
@@ -13,6 +13,15 @@ use crate::core::{
     AccessList,
     roster::{ReservedNames, Roster},
 };
+
+/// The sender of a request for records or secrets.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Caller<'a> {
+    /// The owner of the data directory, who can read the secrets there.
+    Owner,
+    /// Any other node. `is_known` is whether this node has it among its present or gone peers.
+    Peer { id: &'a PublicKey, is_known: bool },
+}
 
 /// What a caller may fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,12 +170,31 @@ impl Secrets {
         network.is_private() && proofs.iter().any(|it| network.admits(caller, &self.me, Some(it)))
     }
 
-    /// Authorizes a caller. `is_known` returns whether this node already knew it.
+    /// Returns the keyrings that `caller` may have, the one in use first. No secret leaves the node
+    /// in any other way.
+    fn keyrings_for(
+        &self,
+        caller: Caller<'_>,
+        proofs: &[MembershipProof],
+        now: u64,
+    ) -> Result<impl Iterator<Item = &SignedKeyring>, Refusal> {
+        let n_keyrings = match caller {
+            Caller::Owner => usize::MAX,
+            Caller::Peer { id, is_known } => match self.clearance(id, proofs, is_known, now)? {
+                Clearance::Records => 0,
+                // A rival has secrets that a caller with only the newest one must not learn.
+                Clearance::Secrets if !self.is_listed(id, now) => 1,
+                Clearance::Secrets => usize::MAX,
+            },
+        };
+        Ok(self.keyring.iter().chain(&self.rivals).take(n_keyrings))
+    }
+
     fn clearance(
         &self,
         caller: &PublicKey,
         proofs: &[MembershipProof],
-        is_known: impl FnOnce() -> bool,
+        is_known: bool,
         now: u64,
     ) -> Result<Clearance, Refusal> {
         let proves = |network: &Network| self.proves(network, caller, proofs);
@@ -196,7 +224,7 @@ impl Secrets {
                 let may_be_unlisted = (self.is_signer && is_live(at)) || is_full;
                 let is_entitled = is_newest
                     || self.is_listed(caller, now)
-                    || (is_safe(at) && may_be_unlisted && is_known());
+                    || (is_safe(at) && may_be_unlisted && is_known);
                 match is_entitled {
                     true => Some(Clearance::Secrets),
                     false => (is_safe(at) && is_live(at)).then_some(Clearance::Records),
@@ -206,18 +234,14 @@ impl Secrets {
         clearance.ok_or(Refusal::NotMember)
     }
 
-    /// Authorizes a `Keyring` request, and returns the keyring if it is newer than `version`.
+    /// Authorizes a `Keyring` request, and returns the keyring if the caller may have it.
     pub(crate) fn tell(
         &self,
-        caller: &PublicKey,
+        caller: Caller<'_>,
         proof: Option<&MembershipProof>,
-        version: u64,
-        is_known: impl FnOnce() -> bool,
         now: u64,
     ) -> Result<Option<&SignedKeyring>, Refusal> {
-        let clearance = self.clearance(caller, proof.copied().as_slice(), is_known, now)?;
-        let keyring = self.keyring.as_ref().filter(|_| clearance == Clearance::Secrets);
-        Ok(keyring.filter(|keyring| keyring.version > version))
+        Ok(self.keyrings_for(caller, proof.copied().as_slice(), now)?.next())
     }
 
     /// Returns the `Sync` request for `server`: a pull if `is_pull`, and otherwise a notice, which
@@ -245,40 +269,34 @@ impl Secrets {
     /// Authorizes a `Sync` request, and returns what the caller lacks and is entitled to.
     pub(crate) fn respond(
         &self,
-        caller: &PublicKey,
+        caller: Caller<'_>,
         request: &SyncRequest,
-        is_known: impl FnOnce() -> bool,
         now: u64,
     ) -> Result<SyncResponse, Refusal> {
         let proofs = [request.proof.as_slice(), &request.more_proofs].concat();
-        let clearance = self.clearance(caller, &proofs, is_known, now)?;
-        let mut response = self.difference(request);
-        let n_keyrings = match clearance {
-            Clearance::Records => 0,
-            // A rival has secrets that a caller with only the newest one must not learn.
-            Clearance::Secrets if !self.is_listed(caller, now) => 1,
-            Clearance::Secrets => usize::MAX,
-        };
-        response.keyrings.truncate(n_keyrings);
-        Ok(response)
-    }
-
-    /// Returns everything that the sender of `request` lacks, without authorizing it.
-    pub(crate) fn difference(&self, request: &SyncRequest) -> SyncResponse {
+        let keyrings = self.keyrings_for(caller, &proofs, now)?;
         let (mut response, theirs) = (self.header(), request.summary);
-        let Some(buckets) = &request.buckets else { return response };
-        if theirs.roster.is_some() && theirs.roster != response.summary.roster {
-            return response;
-        }
+        let is_foreign = theirs.roster.is_some() && theirs.roster != response.summary.roster;
+        let Some(buckets) = request.buckets.as_ref().filter(|_| !is_foreign) else {
+            return Ok(response);
+        };
         if let Some(roster) = &self.roster
             && theirs.records != roster.digest()
         {
             response.records = roster.missing_from(buckets);
         }
         if theirs.keyrings != response.summary.keyrings {
-            response.keyrings = self.keyring.iter().chain(&self.rivals).cloned().collect();
+            response.keyrings = keyrings.cloned().collect();
         }
-        response
+        Ok(response)
+    }
+
+    /// Returns the whole roster and the keyrings for a caller whose join was confirmed, unless it
+    /// has been revoked since.
+    pub(crate) fn welcome(&self, id: &PublicKey, now: u64) -> Result<SyncResponse, Refusal> {
+        let (summary, buckets) = (Summary::default(), Some(BucketDigests::default()));
+        let request = SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets };
+        self.respond(Caller::Peer { id, is_known: false }, &request, now)
     }
 
     /// Returns a response without records and keyrings.

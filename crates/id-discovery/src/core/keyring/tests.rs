@@ -1,6 +1,4 @@
 mod access;
-mod model;
-mod years;
 
 use id_proto::{
     Exclusion, Keyring, SecretChange,
@@ -19,6 +17,10 @@ fn key(seed: u8) -> SecretKey {
 
 fn id(seed: u8) -> PublicKey {
     key(seed).public()
+}
+
+fn peer(id: &PublicKey) -> Caller<'_> {
+    Caller::Peer { id, is_known: true }
 }
 
 fn network(secret: &str) -> Network {
@@ -57,13 +59,14 @@ impl Secrets {
     }
 
     fn offer(&mut self, keyring: SignedKeyring) -> bool {
-        self.merge(SyncResponse { keyrings: vec![keyring], ..SyncResponse::default() }, 0)
+        let response = SyncResponse { keyrings: vec![keyring], ..SyncResponse::default() };
+        self.merge_from(&id(99), response, 0)
     }
 
     /// Pulls from `server`, and returns whether that changed anything.
     fn pull(&mut self, server: &Self) -> bool {
-        let response = server.respond(&self.me, &self.request(&server.me, true, 0), || true, 0);
-        response.is_ok_and(|response| self.merge(response, 0))
+        let response = server.respond(peer(&self.me), &self.request(&server.me, true, 0), 0);
+        response.is_ok_and(|response| self.merge_from(&server.me, response, 0))
     }
 }
 
@@ -128,7 +131,7 @@ fn secrets_of(wanted: &ActiveNetworks) -> String {
 /// Returns the version that `node` gives a caller with `secret` and no keyring.
 fn request(node: &Secrets, caller: u8, secret: &str, is_known: bool) -> Result<u64, Refusal> {
     let proof = network(secret).prove(&id(caller), &node.me);
-    let response = node.tell(&id(caller), Some(&proof), 0, || is_known, 0)?;
+    let response = node.tell(Caller::Peer { id: &id(caller), is_known }, Some(&proof), 0)?;
     Ok(response.map_or(0, |keyring| keyring.version))
 }
 
@@ -428,7 +431,8 @@ fn revoked_node_stops_dialling_until_its_revocation_becomes_void() {
         by.change_roster(&change, &keys(seed, 100), format!("new-{seed}"), UNIX).unwrap();
     };
     let pull = |to: &mut Secrets, from: &Secrets| {
-        to.merge(from.difference(&to.request(&from.me, true, now)), now)
+        let response = from.respond(Caller::Owner, &to.request(&from.me, true, now), now);
+        to.merge_from(&from.me, response.unwrap(), now)
     };
     change(&mut senior, 1, Adopt([1, 2, 3].map(|seed| (id(seed), None)).into()));
     change(&mut senior, 1, AddOperator(id(2)));
@@ -441,7 +445,7 @@ fn revoked_node_stops_dialling_until_its_revocation_becomes_void() {
     assert_eq!((notice.summary, notice.records.len(), notice.keyrings.len()), (before, 2, 0));
     let mut unsigned = notice.clone();
     unsigned.records.clear();
-    assert!(!laptop.merge(unsigned, now) && laptop.merge(notice, now));
+    assert!(!laptop.merge_from(&id(2), unsigned, now) && laptop.merge_from(&id(2), notice, now));
     assert_eq!(laptop.restrictions(&[], now).denied, [id(1), id(2), id(3)].into());
     assert_eq!(laptop.summary(), before, "the notice is not part of the roster");
 

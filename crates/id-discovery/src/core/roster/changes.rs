@@ -1,14 +1,14 @@
-//! Turns an operator's changes and a node's join into records, or refuses them.
+//! Turns an operator's changes into records, or refuses them.
 
 use std::collections::BTreeMap;
 
 use id_proto::{
     iroh_base::{PublicKey, SecretKey},
-    limits::{MAX_CLOCK_SKEW, MAX_KEPT, MAX_ROSTER_LEN},
+    limits::{MAX_KEPT, MAX_ROSTER_LEN},
     roster::{Admission, RecordAction, RosterChange, SignedRecord},
 };
 
-use super::{Currency, Invite, InviteState, JoinRefusal, Roster, name_key, retention};
+use super::{Currency, InviteState, Roster, name_key, retention};
 
 /// The roster size in bytes above which only removals are added. Origin: the remaining quarter of
 /// the maximum size holds 30,000 revocations.
@@ -216,56 +216,6 @@ impl Roster {
         }
         let kept = self.valid_records_of(node).map(SignedRecord::hash).collect();
         Ok(in_chunks(kept, |kept| RecordAction::RemoveOperator { node, kept }))
-    }
-
-    /// Adds the join of a node that is not a member yet. Other members accept the record without
-    /// these checks, because they cannot know when it was made.
-    pub(crate) fn sponsor(&mut self, record: SignedRecord, now: u64) -> Result<(), JoinRefusal> {
-        let RecordAction::Join { voucher, name } = &record.action else {
-            return Err(JoinRefusal::Unknown);
-        };
-        let node = record.author;
-        let invite = self.invitations().get(&voucher.invitation()).ok_or(JoinRefusal::Unknown)?;
-        // The first response may have been lost.
-        if invite.users.contains(&node) && self.member(&node, now).is_some() {
-            return Ok(());
-        }
-        match invite.state(now) {
-            InviteState::Open => {}
-            InviteState::Used => return Err(JoinRefusal::Used),
-            InviteState::Expired => return Err(JoinRefusal::Expired),
-            // Every revocation also closes the invitations that have expired.
-            InviteState::Revoked if now > invite.expires => return Err(JoinRefusal::Expired),
-            InviteState::Revoked => return Err(JoinRefusal::Revoked),
-        }
-        // With such a clock error, no member would accept the node's announcements.
-        let skew = MAX_CLOCK_SKEW.as_secs().min(invite.lease_secs.map_or(u64::MAX, u64::from));
-        if record.time.abs_diff(now) >= skew {
-            return Err(JoinRefusal::Clock);
-        }
-        if self.revoked().contains(&node) {
-            return Err(JoinRefusal::Revoked);
-        }
-        if self.is_full() {
-            return Err(JoinRefusal::Full);
-        }
-        let is_self_named = invite.name.is_none() && invite.lease_secs.is_none();
-        if is_self_named && name.as_ref().is_some_and(|it| self.would_take_name(it, invite, now)) {
-            return Err(JoinRefusal::NameTaken);
-        }
-        self.merge(vec![record], now);
-        Ok(())
-    }
-
-    /// Returns whether a machine that joins by `invite` and requests `name` would take that name
-    /// from an open invitation or a member. If two members have chosen the same name, the one with
-    /// the older invitation gets it.
-    fn would_take_name(&self, name: &str, invite: &Invite, now: u64) -> bool {
-        let Some(holder) = self.holder_of(name, now) else { return false };
-        self.member(&holder, now).is_none_or(|member| {
-            let own = member.invitation.and_then(|key| self.invitations().get(&key));
-            own.is_some_and(|it| it.name.is_none() && it.created >= invite.created)
-        })
     }
 }
 

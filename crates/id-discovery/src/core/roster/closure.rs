@@ -147,7 +147,7 @@ impl Roster {
     }
 
     /// Returns whether `keyring` was signed after the invitation `key` was revoked or marked.
-    pub(crate) fn is_revoked_in(&self, keyring: &Keyring, key: &PublicKey) -> bool {
+    pub(super) fn is_revoked_in(&self, keyring: &Keyring, key: &PublicKey) -> bool {
         // A keyring's version is the time of its signature, in milliseconds.
         let marked_at = self.invitations().get(key).and_then(|it| it.marked_at);
         keyring.excluded.contains(key)

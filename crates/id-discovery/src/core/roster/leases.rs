@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap, fmt};
 
 use id_proto::{
-    iroh_base::{PublicKey, SecretKey},
+    iroh_base::PublicKey,
     roster::{RecordAction, SignedRecord},
 };
 
@@ -106,25 +106,6 @@ impl Roster {
     /// Returns whether a reusable invitation is revoked, or marked as closing.
     pub(crate) fn has_closed_leases(&self, now: u64) -> bool {
         self.reusable().any(|(_, it)| it.state(now) == InviteState::Revoked)
-    }
-
-    /// Returns the key of a revoked invitation, if `record` claims a lease by it for a node that is
-    /// not a member.
-    pub(crate) fn bypassed_by(&self, record: &SignedRecord, now: u64) -> Option<PublicKey> {
-        let key = invitation_in(&record.action)?;
-        let invite = self.invitations().get(&key).filter(|it| it.lease_secs.is_some())?;
-        (invite.state(now) == InviteState::Revoked && self.member(&record.author, now).is_none())
-            .then_some(key)
-    }
-
-    /// Signs `join` with the time `now`, and adds it. Returns whether the roster has changed.
-    pub(crate) fn renew(&mut self, key: &SecretKey, join: &RecordAction, now: u64) -> bool {
-        let record = SignedRecord::sign(self.id(), join.clone(), now, key).ok();
-        let Some((record, invitation)) = record.zip(invitation_in(join)) else { return false };
-        let mut shelf = self.0.shelf.clone();
-        shelf.take((invitation, Some(key.public())));
-        let records = shelf.take((invitation, None)).into_iter().chain([record]);
-        self.rebuild(records.map(|it| (it.hash(), it)).collect(), shelf, now)
     }
 
     /// Returns the invitations in use that expire soon, or have expired.

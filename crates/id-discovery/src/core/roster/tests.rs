@@ -62,7 +62,9 @@ fn join_record(roster: &Roster, invitation: u8, node: u8, name: &str, now: u64) 
 
 fn joined(roster: &Roster, invitation: u8, node: u8, now: u64) -> Result<Roster, JoinRefusal> {
     let mut roster = roster.clone();
-    roster.sponsor(join_record(&roster, invitation, node, "Laptop", now), now).map(|()| roster)
+    roster
+        .sponsor(&id(node), join_record(&roster, invitation, node, "Laptop", now), now)
+        .map(|()| roster)
 }
 
 /// Renews the lease of a node if that is due.
@@ -375,9 +377,9 @@ fn name_in_a_rule_never_moves_to_a_guest() {
             let is_invited = meant == Some(5);
             if has_old_sponsor && is_invited {
                 roster.merge(vec![record], now);
-            } else if roster.sponsor(record, now) == Err(JoinRefusal::NameTaken) {
+            } else if roster.sponsor(&id(node), record, now) == Err(JoinRefusal::NameTaken) {
                 let other = join_record(&roster, invitation, node, &with_id("db", &id(node)), now);
-                roster.sponsor(other, now).unwrap();
+                roster.sponsor(&id(node), other, now).unwrap();
             }
             let is_db = |node: &u8| {
                 roster.unambiguous_name(&id(*node), now).is_some_and(|it| name_key(it) == "db")

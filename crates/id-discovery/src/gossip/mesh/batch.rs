@@ -15,7 +15,7 @@ use id_proto::iroh_base::PublicKey;
 
 use super::{Notice, Output, Timer};
 use crate::{
-    core::roster_links::RosterUpdate,
+    core::trust::links::RosterUpdate,
     gossip::wire::{self, MessageId},
 };
 

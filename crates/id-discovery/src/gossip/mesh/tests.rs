@@ -5,7 +5,7 @@ use rand::SeedableRng;
 
 use super::*;
 use crate::{
-    core::roster_links::{RosterUpdate, UpdateKind},
+    core::trust::links::{RosterUpdate, UpdateKind},
     gossip::{notice::Degree, wire::FrameRules},
 };
 

@@ -83,7 +83,7 @@ impl Instance {
             return Err(NodeError::Joined);
         }
         // An endpoint without handlers is an observer in every network.
-        let role = if host.role == Role::Observer { host.role } else { config.role };
+        let role = host.role_for(config.role);
         let mut config = NodeConfig { role, gossip: config.gossip && host.has_gossip, ..config };
         let bootstrap = watch::Sender::new(config.bootstrap.clone());
         config.bootstrap = host.addresses.hubs.dialable(config.bootstrap);

@@ -5,7 +5,6 @@ mod search;
 mod transition;
 
 use std::{
-    collections::BTreeSet,
     net::SocketAddr,
     panic::{RefUnwindSafe, UnwindSafe, resume_unwind},
     path::Path,
@@ -22,9 +21,7 @@ use id_proto::{
     Network, NetworkError, Seed, SignedAnnouncement, SyncRequest,
     hub::{self, Hub},
     iroh_base::{EndpointAddr, PublicKey},
-    roster::{
-        RecordAction, RosterChange, RosterInvitation, SignedRecord, Summary, SyncResponse, Voucher,
-    },
+    roster::{RecordAction, RosterInvitation, SignedRecord, Summary, Voucher},
 };
 use iroh::Endpoint;
 use rand::seq::IteratorRandom;
@@ -38,18 +35,16 @@ pub use self::{
     search::Search,
     transition::{Request, Stored, Transition},
 };
-use super::{
-    fresh_secret,
-    storage::{self, Snapshot, Storage},
-};
+use super::{fresh_secret, storage};
 use crate::{
     core::{
-        keyring::{ActiveNetworks, PersistedSecrets, Secrets, SigningKeys},
-        roster::{JoinRefusal, Roster, with_id},
+        keyring::{Secrets, SigningKeys},
+        roster::{JoinRefusal, Roster, Via, with_id},
         scale::LARGE,
+        trust::Files,
     },
     net::{Clock, address_book::socket_of},
-    store::data_dir::{DataDir, DataDirError, KeptKeyring},
+    store::data_dir::{DataDir, DataDirError},
 };
 
 /// Timeout of each step of a join request. Origin: it allows for a few round trips over a satellite
@@ -113,7 +108,7 @@ pub(super) struct Enrolled {
     pub(super) network: Network,
     /// The secrets and the roster, if there is no data directory to load them from. In that case
     /// `peers` and `hosts` are filled too.
-    pub(super) unsaved: Option<Snapshot>,
+    pub(super) unsaved: Option<Files>,
     pub(super) peers: Vec<SignedAnnouncement>,
     pub(super) hosts: Vec<Seed>,
     pub(super) sponsor: Option<Sponsor>,
@@ -174,15 +169,11 @@ pub fn found(dir: &Arc<DataDir>, topic: &str, name: Option<String>) -> Result<()
         return Ok(());
     }
     let now = Clock::start().now().unix;
-    let (identity, operator) = (dir.identity()?, dir.make_operator_key()?);
-    let (me, trusted) = (identity.public(), [operator.public()].into());
-    let configured = only(Network::derive(topic, &fresh_secret())?);
-    let mut secrets = Secrets::new(me, configured, trusted, PersistedSecrets::default());
-    let keys = SigningKeys { identity, operator: Some(operator) };
-    let adopt = RosterChange::Adopt(vec![(me, name)]);
-    secrets.change_roster(&adopt, &keys, fresh_secret(), now).map_err(|_| EnrolError::Name)?;
+    let keys = SigningKeys { identity: dir.identity()?, operator: Some(dir.make_operator_key()?) };
+    let network = Network::derive(topic, &fresh_secret())?;
+    let secrets = Secrets::found(network, &keys, name, now).map_err(|_| EnrolError::Name)?;
     dir.save_hosts(&[])?;
-    save(dir, &snapshot(&secrets))
+    save(dir, Files::of(&secrets))
 }
 
 /// Queries a member to find out whether the node was revoked from `roster`. Only a signed
@@ -299,23 +290,23 @@ pub(super) async fn redeem(
             }
         };
         let response = response.map_err(failure)?;
-        let secrets = accept(endpoint, dir.map(Arc::as_ref), invitation, response, now());
-        let secrets =
-            secrets.ok_or_else(|| EnrolError::Unreachable("invalid roster".to_owned()))?;
-        Ok((member, session, secrets))
+        let earlier = dir.map(|dir| storage::load(dir, now())).unwrap_or_default();
+        let files =
+            earlier.after_joining(endpoint.id(), invitation.roster, response, now().as_secs());
+        let (network, files) = (files.and_then(|it| Some((it.used.clone()?, it))))
+            .ok_or_else(|| EnrolError::Unreachable("invalid roster".to_owned()))?;
+        Ok((member, session, network, files))
     };
-    let (sponsor, session, secrets) = search.run(endpoint, ask).await?;
+    let (sponsor, session, network, files) = search.run(endpoint, ask).await?;
     let met_at = session.paths().iter().find_map(socket_of);
-    let state = snapshot(&secrets);
-    let network = state.network().clone();
     if let Some((dir, stored)) = stored {
-        let (hosts, state) = (hosts.to_vec(), snapshot(&secrets));
+        let (hosts, files) = (hosts.to_vec(), files.clone());
         let write = move |dir: &Arc<DataDir>| {
             if transition == Some(Transition::Replace) {
                 keep(dir, &stored)?;
             }
             dir.save_hosts(&hosts)?;
-            save(dir, &state)
+            save(dir, files)
         };
         off_thread(dir, write).await?;
     }
@@ -339,10 +330,10 @@ pub(super) async fn redeem(
     // the sponsor, which is known to be reachable.
     peers.sort_by_key(|it| (Some(it.node_id) != first, it.node_id != sponsor_id));
     let Some(dir) = dir else {
-        warn_if_used_up(&secrets, &endpoint.id(), now().as_secs());
+        warn_if_used_up(&files, &endpoint.id(), now().as_secs());
         return Ok(Enrolled {
             network,
-            unsaved: Some(state),
+            unsaved: Some(files),
             peers,
             hosts: hosts.to_vec(),
             sponsor,
@@ -372,8 +363,8 @@ async fn off_thread(
     spawn_blocking(move || write(&dir)).await.unwrap_or_else(|it| resume_unwind(it.into_panic()))
 }
 
-fn warn_if_used_up(secrets: &Secrets, me: &PublicKey, now: u64) {
-    let member = secrets.roster().and_then(|it| it.member(me, now));
+fn warn_if_used_up(files: &Files, me: &PublicKey, now: u64) {
+    let member = files.roster.as_ref().and_then(|it| it.member(me, now));
     if member.is_some_and(|it| it.expires.is_none()) {
         warn!(
             event = "membership_unsaved",
@@ -392,7 +383,7 @@ pub fn import(
     mut roster: Roster,
     records: Vec<SignedRecord>,
 ) -> Result<(), DataDirError> {
-    roster.merge(records, Clock::start().now().unix.as_secs());
+    roster.receive(records, Via::Import, Clock::start().now().unix.as_secs());
     dir.save_roster(&roster)
 }
 
@@ -406,43 +397,8 @@ fn failure(error: AskError) -> EnrolError {
     }
 }
 
-/// Validates a response against the invitation, and returns the node's new state.
-fn accept(
-    endpoint: &Endpoint,
-    dir: Option<&DataDir>,
-    invitation: &RosterInvitation,
-    mut response: SyncResponse,
-    now: Duration,
-) -> Option<Secrets> {
-    let id = response.summary.roster.filter(|id| *id == invitation.roster)?;
-    let roster = Roster::new(id, std::mem::take(&mut response.records), now.as_secs())?;
-    roster.member(&endpoint.id(), now.as_secs())?;
-    let network = Network::of_keyring(response.keyrings.first()?).ok()?.invitation();
-    let configured = only(network.network().ok()?);
-    // Keep the history of this network's secrets, so that settings that name an earlier secret stay
-    // valid.
-    let (earlier, _) = dir.map(|dir| storage::load(dir, now)).unwrap_or_default();
-    let history = earlier.used.filter(|it| it.topic() == network.topic).map(|_| earlier.history);
-    let history = history.unwrap_or_default();
-    let persisted = PersistedSecrets { roster: Some(roster), history, ..Default::default() };
-    let mut secrets = Secrets::new(endpoint.id(), configured, BTreeSet::new(), persisted);
-    secrets.merge(response, now.as_secs());
-    (secrets.roster().is_some() && secrets.keyring().is_some()).then_some(secrets)
-}
-
-fn only(used: Network) -> ActiveNetworks {
-    ActiveNetworks { used, accepted: Vec::new() }
-}
-
-fn snapshot(secrets: &Secrets) -> Snapshot {
-    // Save the founder as a trusted operator, so that the node accepts the roster again from its
-    // peers if the roster file is damaged.
-    let founder = secrets.roster().map(|it| it.origin().signer).into_iter().collect();
-    Snapshot::of(secrets, &founder)
-}
-
-fn save(dir: &Arc<DataDir>, state: &Snapshot) -> Result<(), EnrolError> {
-    Ok(Storage::new(Some(dir.clone()), None, KeptKeyring::default()).write(state)?)
+fn save(dir: &DataDir, files: Files) -> Result<(), EnrolError> {
+    Ok(files.into_save().try_perform(|it| storage::write(Some(dir), it)).1?)
 }
 
 #[cfg(test)]

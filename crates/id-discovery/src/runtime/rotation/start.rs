@@ -1,31 +1,25 @@
 //! Starts a [`Rotation`], from its settings, its data directory or an invitation.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, OnceLock},
-};
+use std::sync::{Arc, OnceLock};
 
 use id_client::Hubs;
-use id_proto::{
-    Network, Seed, Tags,
-    iroh_base::{PublicKey, SecretKey},
-    roster::RosterInvitation,
-};
+use id_proto::{Network, Seed, Tags, iroh_base::SecretKey, roster::RosterInvitation};
 use iroh::Endpoint;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tracing::warn;
 
 use super::{
-    Rotation, Served,
+    Rotation, SecretSettings, Served,
     enrolment::{self, Enrolled, Search},
-    storage::{self, Snapshot, Storage},
+    fresh_secret, storage,
     task::{Parts, RotationTask},
 };
 use crate::{
     core::{
         Role,
-        keyring::{ActiveNetworks, PersistedSecrets, Secrets, SigningKeys},
+        keyring::SigningKeys,
         membership::MembershipConfig,
+        trust::{Files, Setup, Trust},
     },
     gossip::AppTopics,
     net::{Advertiser, Clock, HostConfig, Supervisor},
@@ -33,7 +27,7 @@ use crate::{
     runtime::{
         ClaimedHost, EventSender, Instance, NodeConfig, NodeError, StartOptions, gate::Gate,
     },
-    store::data_dir::{DataDir, KeptKeyring, keyring::SecretsClaim},
+    store::data_dir::{DataDir, keyring::SecretsClaim},
 };
 
 /// Capacity of the task's request queues. Origin: a guess; an operator makes one request at a time.
@@ -42,47 +36,18 @@ const MAX_REQUESTS: usize = 16;
 /// hub, which takes 2 MB.
 const MAX_HINTS: usize = 512;
 
-/// The configured secrets of a network, and the keys that may change them.
-#[derive(Debug, Clone)]
-pub struct SecretSettings {
-    /// The network to join.
-    pub network: Network,
-    /// The networks of further accepted secrets.
-    pub accepted: Vec<Network>,
-    /// The operators that may change the secret, besides the operator key in the data directory.
-    pub operators: BTreeSet<PublicKey>,
-    /// The peers that invited the node. It trusts the operators that they name.
-    pub inviters: BTreeSet<PublicKey>,
-}
-
 impl SecretSettings {
-    /// Returns settings with a single secret and no further operator.
-    pub fn of(network: Network) -> Self {
-        let (operators, inviters) = (BTreeSet::new(), BTreeSet::new());
-        Self { network, accepted: Vec::new(), operators, inviters }
-    }
-
     /// Returns the network that a node with this data directory uses, and whether the configured
     /// secret was replaced.
     pub fn in_use(&self, dir: &DataDir) -> (Network, bool) {
         let me = dir.identity().unwrap_or_else(|_| SecretKey::generate()).public();
-        let secrets = self.resume(me, self.load(dir).0);
+        let secrets = self.load(dir).resume(me, self);
         (secrets.wanted().used, secrets.is_configured_replaced())
     }
 
-    pub(super) fn wanted(&self) -> ActiveNetworks {
-        ActiveNetworks { used: self.network.clone(), accepted: self.accepted.clone() }
-    }
-
-    fn load(&self, dir: &DataDir) -> (PersistedSecrets, KeptKeyring) {
+    fn load(&self, dir: &DataDir) -> Files {
         dir.repair_keyring(&self.network);
         storage::load(dir, Clock::start().now().unix)
-    }
-
-    fn resume(&self, me: PublicKey, earlier: PersistedSecrets) -> Secrets {
-        // No trusted operators are needed here, because the keyring's signer was validated when the
-        // keyring was adopted.
-        Secrets::new(me, self.wanted(), BTreeSet::new(), earlier)
     }
 }
 
@@ -184,17 +149,25 @@ impl Prepared {
         let is_private = settings.network.is_private();
         let hub_dir = dir.clone();
         let own_key = config.data_dir.as_ref().and_then(|dir| dir.make_operator_key().ok());
-        let (mut secrets, storage, saved_operators) =
-            resume(&settings, endpoint.id(), dir.clone(), unsaved);
-        if let Some(dir) = dir.filter(|_| secrets.roster().is_some()) {
+        let keys = SigningKeys { identity: endpoint.secret_key().clone(), operator: own_key };
+        let policy = host.policy(&settings.network);
+        let files = unsaved.or_else(|| Some(settings.load(dir.as_ref()?))).unwrap_or_default();
+        let setup = Setup {
+            keys,
+            role: host.role_for(config.role),
+            settings,
+            fresh_secret: Box::new(fresh_secret),
+        };
+        let mut trust = Trust::new(setup, files);
+        if let Err(error) = trust.save_history(|it| storage::write(dir.as_deref(), it)) {
+            warn!(%error, "cannot save which secrets were replaced");
+        }
+        let secrets = Arc::new(trust.secrets().clone());
+        if let Some(dir) = dir.as_ref().filter(|_| secrets.roster().is_some()) {
             invited_hosts.extend(dir.load_hosts());
         }
-        secrets
-            .trust(&settings.operators | &saved_operators, own_key.as_ref().map(SecretKey::public));
-        let keys = SigningKeys { identity: endpoint.secret_key().clone(), operator: own_key };
 
         let (hints, hint_queue) = mpsc::channel(MAX_HINTS);
-        let policy = host.policy(&settings.network);
         let through = members.iter().map(|it| policy.select(it.endpoint_addr())).collect();
         let has_gossip = config.gossip && host.has_gossip;
         let restrictions = secrets.restrictions(&[], host.clock.now().unix.as_secs());
@@ -223,7 +196,7 @@ impl Prepared {
         sponsor.inspect(|(id, addr)| context.routes.reached_at(*id, *addr));
 
         let (changes, change_queue) = mpsc::channel(MAX_REQUESTS);
-        let secrets = Arc::new(Mutex::new(secrets));
+        let (published, secrets) = watch::channel(secrets);
         let handle =
             SecretsHandle { secrets, view: view.clone(), clock: host.clock, changes, hints };
         slot.get_or_init(|| handle.clone());
@@ -233,11 +206,12 @@ impl Prepared {
         let parts = Parts {
             host: host.clone(),
             node: node.clone(),
-            handle: handle.clone(),
+            published,
             data_dir,
+            secrets_dir: dir,
             uses_mdns,
         };
-        let task = RotationTask::new(parts, storage, keys, settings, saved_operators);
+        let task = RotationTask::new(parts, trust);
         let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
         let task =
             host.supervisor.spawn("secrets", task.run(request_queue, change_queue, hint_queue));
@@ -266,31 +240,4 @@ impl Prepared {
             hubs,
         })
     }
-}
-
-/// Returns the secrets at startup, their storage, and the operators that inviters have named.
-fn resume(
-    settings: &SecretSettings,
-    me: PublicKey,
-    dir: Option<Arc<DataDir>>,
-    unsaved: Option<Snapshot>,
-) -> (Secrets, Storage, BTreeSet<PublicKey>) {
-    let saved = || dir.as_ref().map(|dir| settings.load(dir));
-    let (earlier, mut kept): (_, KeptKeyring) =
-        unsaved.map(Snapshot::into_loaded).or_else(saved).unwrap_or_default();
-    let secrets = settings.resume(me, earlier);
-    // Operators that were saved for another network are not trusted in this one. The file that
-    // lists them is kept, in case the new settings are a mistake.
-    let is_same = kept.network.is_none_or(|network| secrets.knows(network));
-    let saved_operators = if is_same { kept.trusted.clone() } else { BTreeSet::new() };
-    let is_step = is_same || !settings.accepted.is_empty();
-    if let Some(dir) = dir.as_ref().filter(|_| is_step && *secrets.history() != kept.history) {
-        let current = Snapshot::of(&secrets, &saved_operators).kept;
-        match dir.save_keyring(&current) {
-            Ok(()) => kept = current,
-            Err(error) => warn!(%error, "cannot save which secrets were replaced"),
-        }
-    }
-    let storage = Storage::new(dir, secrets.roster(), kept);
-    (secrets, storage, saved_operators)
 }

@@ -15,12 +15,14 @@ use super::{
 use crate::{
     core::{
         KeyringHint,
-        keyring::{ActiveNetworks, Secrets, SigningKeys},
+        keyring::{Secrets, SigningKeys},
         overlay::Input,
-        sync_queue::{SyncJob, SyncKind},
+        trust::{self, Call, Change, Exchange, Files, SecretSettings},
     },
     simulation::{
-        Faults, Id, Network, NodeParams, REQUEST_BYTES, World, key, short, transport::IDLE_TIMEOUT,
+        Faults, Id, Network, NodeParams, REQUEST_BYTES, World, key, short,
+        stand_ins::{Disk, serve, timed_out},
+        transport::IDLE_TIMEOUT,
     },
 };
 
@@ -48,7 +50,9 @@ impl<'a> Cluster<'a> {
         let operator = key(usize::MAX);
         let host = |bootstrap: &Vec<Id>| {
             let id = first.add_host(0);
-            let wanted = ActiveNetworks { used: first.keys.clone(), accepted: Vec::new() };
+            let trusted = (!history.layout.stubborn.contains(&id)).then(|| operator.public());
+            let operators = trusted.into_iter().collect();
+            let settings = SecretSettings { operators, ..SecretSettings::of(first.keys.clone()) };
             let clock_error = Duration::from_millis(rng.random_range(0..20_000));
             Host {
                 id,
@@ -63,14 +67,9 @@ impl<'a> Cluster<'a> {
                     is_earlier: history.layout.earlier.contains(&id),
                     ..NodeParams::default()
                 },
-                secrets: Secrets::new(
-                    first.nodes[id].key,
-                    wanted,
-                    BTreeSet::from_iter(
-                        (!history.layout.stubborn.contains(&id)).then(|| operator.public()),
-                    ),
-                    Default::default(),
-                ),
+                secrets: Files::default().resume(first.nodes[id].key, &settings).into(),
+                settings,
+                disk: Disk::default(),
                 rng: StdRng::seed_from_u64(history.seed ^ (id as u64) << 32),
                 is_patient: history.layout.patient.contains(&id),
                 process: None,
@@ -99,16 +98,16 @@ impl<'a> Cluster<'a> {
         self.hosts[id].process.is_some() && self.network.now >= paused_until
     }
 
+    /// Gives each host the files of a member.
     fn enrol_all(&mut self) {
-        let members = (0..self.hosts.len()).map(|id| (self.key(id), None));
-        let (change, operator) = (RosterChange::Adopt(members.collect()), self.key(OPERATOR));
-        let (first, others) = self.hosts.split_first_mut().expect("there are hosts");
-        let unix = first.params.clock(Duration::ZERO).unix;
-        first.secrets.change_roster(&change, &first.keys, String::new(), unix).expect("valid");
-        for host in others {
-            let response = first.secrets.difference(&host.secrets.request(&operator, true, 0));
-            assert!(host.secrets.merge(response, unix.as_secs()));
-        }
+        let members = (0..self.hosts.len()).map(|id| (self.key(id), None)).collect();
+        let Host { keys, settings, params, .. } = &self.hosts[OPERATOR];
+        let unix = params.clock(Duration::ZERO).unix;
+        let mut founder =
+            Secrets::found(settings.network.clone(), keys, None, unix).expect("valid");
+        let admit = RosterChange::Admit(members);
+        founder.change_roster(&admit, keys, String::new(), unix).expect("valid");
+        self.hosts.iter_mut().for_each(|it| it.disk.install(Files::of(&founder)));
     }
 
     /// Advances by one tick. Returns whether a fault has begun or ended.
@@ -211,25 +210,19 @@ impl<'a> Cluster<'a> {
 
     /// Requests a change at the operator's host, which may be down or refuse it.
     fn operate(&mut self, change: SecretChange) {
-        let (is_awake, members) = (self.is_awake(OPERATOR), self.members());
-        let host = &mut self.hosts[OPERATOR];
-        let fresh = Host::fresh_secret(&mut host.rng);
-        let unix = host.params.clock(self.network.now).unix;
-        if is_awake
-            && host.secrets.change(change, &host.keys, |_| members.clone(), fresh, unix).is_ok()
-        {
-            host.commit(None, &mut self.network);
+        if self.is_awake(OPERATOR) {
+            let _ = self.hosts[OPERATOR].change(Change::Secrets(change), &mut self.network);
         }
     }
 
     fn poll(&mut self, id: Id) {
         let now = self.network.now;
         let ended = self.hosts[id].running().requests.extract_if(.., |(at, ..)| now >= *at);
-        for (_, has_arrived, job) in ended.collect::<Vec<_>>() {
-            self.complete(id, job, has_arrived);
+        for (_, has_arrived, exchange) in ended.collect::<Vec<_>>() {
+            self.complete(id, exchange, has_arrived);
         }
-        for job in self.hosts[id].poll(&mut self.network) {
-            let peer = self.id(&job.peer.id);
+        for mut exchange in self.hosts[id].poll(&mut self.network) {
+            let peer = self.id(&exchange.peer().id);
             let mut world = World { network: &mut self.network, me: id };
             let took = world.handshake(peer, 4, REQUEST_TIMEOUT);
             world.counts().bytes += took.map_or(0, |_| REQUEST_BYTES);
@@ -238,34 +231,26 @@ impl<'a> Cluster<'a> {
                 self.network.mappings.insert((peer, id), now + REQUEST_TIMEOUT);
             }
             let at = now + took.unwrap_or(REQUEST_TIMEOUT);
-            self.hosts[id].running().requests.push((at, took.is_some(), job));
+            self.hosts[id].running().requests.push((at, took.is_some(), exchange));
         }
     }
 
-    /// Serves a request for the keyring, and hands the response to its caller.
-    fn complete(&mut self, id: Id, job: SyncJob, has_arrived: bool) {
-        let (now, is_pull) =
-            (self.hosts[id].params.clock(self.network.now), job.kind == SyncKind::Pull);
-        let (caller, peer, unix) = (self.key(id), self.id(&job.peer.id), now.unix.as_secs());
-        let request = self.hosts[id].secrets.request(&job.peer.id, is_pull, unix);
-        let response = self.hosts[peer].secrets.respond(&caller, &request, || true, unix);
-        let notice = || self.hosts[peer].secrets.revocation_notice(&caller, request.summary);
-        let Some(response) =
-            response.ok().or_else(notice).filter(|_| has_arrived && self.is_awake(peer))
-        else {
-            return self.hosts[id].running().syncer.on_failed(job, now.mono);
-        };
-        if !is_pull && request.summary != response.summary {
-            self.hosts[peer].running().hints.push(KeyringHint::Notice(caller, request.summary));
+    /// Serves an exchange, and hands the result to its caller. No host has a lease or predates
+    /// `Sync`, so there is one call.
+    fn complete(&mut self, id: Id, mut exchange: Exchange, has_arrived: bool) {
+        let (caller, peer) = (self.key(id), self.id(&exchange.peer().id));
+        let Call::Sync(request, _) = exchange.begin() else { panic!("an unexpected call") };
+        let mut result = Err(timed_out());
+        if has_arrived && self.is_awake(peer) {
+            let server = &mut self.hosts[peer];
+            let (view, now) =
+                (server.view().expect("it runs"), server.params.clock(self.network.now));
+            let is_known = view.entry(&caller).is_some() || view.gone_entry(&caller).is_some();
+            result = serve(&server.secrets, (&caller, is_known), &request, now.unix.as_secs());
+            let hint = result.iter().find_map(|it| KeyringHint::of_request(caller, &request, it));
+            server.running().hints.extend(hint);
         }
-        let (host, theirs) = (&mut self.hosts[id], Some(response.summary));
-        let has_changed = is_pull && host.secrets.merge_from(&job.peer.id, response, unix);
-        if has_changed {
-            host.commit(Some(job.peer.id), &mut self.network);
-        }
-        if let Some(process) = &mut host.process {
-            process.syncer.on_response(job, theirs, has_changed, &host.secrets, now.mono);
-        }
+        self.hosts[id].handle(trust::Input::Ended(exchange.end(result).into()), &mut self.network);
     }
 }
 

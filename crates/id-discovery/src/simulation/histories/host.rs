@@ -1,27 +1,24 @@
-//! A simulated process: a node, and the production `Secrets` and `Syncer`, connected as in
-//! [`crate::runtime::rotation`].
+//! A simulated process: a node, and the production [`Trust`], whose outputs it performs.
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::{
-    NetworkTag,
-    iroh_base::{EndpointAddr, PublicKey},
-};
-use rand::{RngExt, rngs::StdRng};
+use id_proto::{NetworkTag, iroh_base::EndpointAddr};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     core::{
-        AccessList, KeyringHint, PeerEvent, View,
+        AccessList, KeyringHint, PeerEvent, Role, View,
         failure_detector::FailureTimeout,
         keyring::{Secrets, SigningKeys},
         membership::{News, floor_without_record},
         overlay::{Input, Source},
-        rotation::{Follow, Syncer},
         standing::{Channels, Listing},
-        sync_queue::SyncJob,
+        trust::{
+            self, Change, Exchange, Output, Reply, SecretSettings, Setup, Surroundings, Trust,
+        },
     },
     gossip::Notice,
-    simulation::{Id, Network, NodeParams, Release},
+    simulation::{Id, Network, NodeParams, Release, stand_ins::Disk},
 };
 
 /// The number of saved peers through which a restarted node joins.
@@ -32,7 +29,10 @@ pub(super) struct Host {
     pub(super) keys: SigningKeys,
     pub(super) bootstrap: Vec<EndpointAddr>,
     pub(super) params: NodeParams,
-    pub(super) secrets: Secrets,
+    pub(super) settings: SecretSettings,
+    pub(super) disk: Disk,
+    /// The state that was last published.
+    pub(super) secrets: Arc<Secrets>,
     pub(super) rng: StdRng,
     pub(super) is_patient: bool,
     pub(super) process: Option<Process>,
@@ -43,13 +43,14 @@ pub(super) struct Process {
     view: Arc<View>,
     /// The topics that the node was in at that view, the one in use first.
     topics: Vec<NetworkTag>,
-    pub(super) syncer: Syncer,
+    trust: Trust<()>,
+    due: Option<Duration>,
+    unsent: Vec<Exchange>,
     pub(super) hints: Vec<KeyringHint>,
     /// The requests in flight: when each ends, and whether it reaches its peer.
-    pub(super) requests: Vec<(Duration, bool, SyncJob)>,
+    pub(super) requests: Vec<(Duration, bool, Exchange)>,
     /// The events that the checker has not read.
     pub(super) events: Vec<PeerEvent>,
-    followed: u64,
 }
 
 impl Host {
@@ -76,13 +77,18 @@ impl Host {
         }
     }
 
-    pub(super) fn fresh_secret(rng: &mut StdRng) -> String {
-        rng.random::<u128>().to_string()
-    }
-
     pub(super) fn start(&mut self, network: &mut Network) {
         self.params.started_at = network.now;
-        let (keys, now) = (self.secrets.wanted().used, self.params.clock(network.now));
+        let (now, mut rng) = (self.params.clock(network.now), StdRng::from_rng(&mut self.rng));
+        let setup = Setup {
+            keys: self.keys.clone(),
+            role: Role::Member,
+            settings: self.settings.clone(),
+            fresh_secret: Box::new(move || rng.random::<u128>().to_string()),
+        };
+        let trust = Trust::new(setup, self.disk.load(&self.settings.network, now.unix.as_secs()));
+        self.secrets = Arc::new(trust.secrets().clone());
+        let keys = self.secrets.wanted().used;
         let restrictions = self.secrets.restrictions(&[], now.unix.as_secs());
         let (access, seq_floor) = (
             restrictions.narrow(&AccessList::default(), keys.tag()),
@@ -103,18 +109,21 @@ impl Host {
         self.process = Some(Process {
             view: Arc::new(network.nodes[self.id].view()),
             topics: network.nodes[self.id].topics(),
-            syncer: Syncer::new(self.remembered(), self.rng.random(), Duration::ZERO),
+            trust,
+            due: None,
+            unsent: Vec::new(),
             hints: Vec::new(),
             requests: Vec::new(),
             events: Vec::new(),
-            followed: 0,
         });
-        self.follow(None, false, network);
+        let (remembered, seed) = (self.remembered(), self.rng.random());
+        self.handle(trust::Input::Start { remembered, seed }, network);
     }
 
     pub(super) fn stop(&mut self, is_graceful: bool, network: &mut Network) {
         self.save(network);
         if is_graceful {
+            self.handle(trust::Input::Stop, network);
             network.leave(self.id)
         } else {
             network.kill(self.id)
@@ -143,27 +152,44 @@ impl Host {
         network.with(self.id, |node, world| node.step(input, world));
     }
 
-    /// Applies a change of the secrets or the roster, which came from `source` or was made here.
-    pub(super) fn commit(&mut self, source: Option<PublicKey>, network: &mut Network) {
-        let now = self.params.clock(network.now);
-        self.secrets.settle(&self.keys, || Self::fresh_secret(&mut self.rng), now.unix);
-        self.process.iter_mut().for_each(|it| it.syncer.on_change(source, &self.secrets, now));
-        let joined = network.nodes[self.id].topics();
-        self.step(
-            Input::Restrict(self.secrets.restrictions(&joined, now.unix.as_secs()).into()),
-            network,
-        );
-        self.secrets.begin_save();
-        self.secrets.end_save(true);
-        if self.secrets.version() != self.running().followed {
-            self.follow(source, source.is_none(), network);
-        }
+    /// Makes a change, and returns its result.
+    pub(super) fn change(&mut self, change: Change, network: &mut Network) -> Reply {
+        self.handle(trust::Input::Change(change, ()), network).expect("saves take no time")
     }
 
-    fn follow(&mut self, source: Option<PublicKey>, is_news: bool, network: &mut Network) {
-        self.running().followed = self.secrets.version();
-        let source = source.filter(|it| !self.running().syncer.has_updates_of(it));
-        self.step(Input::Follow(Follow { source, is_news, ..self.secrets.to_follow() }), network);
+    /// Passes an input to the machine, and performs its outputs. Returns its response, if any.
+    pub(super) fn handle(
+        &mut self,
+        input: trust::Input<()>,
+        network: &mut Network,
+    ) -> Option<Reply> {
+        let (now, joined) = (self.params.clock(network.now), network.nodes[self.id].topics());
+        let process = self.process.as_mut().expect("the host runs");
+        let (peers, bootstrap) = (&*process.view, &self.bootstrap[..]);
+        process.trust.handle(input, &Surroundings { now, peers, joined: &joined, bootstrap });
+        process.due = process.trust.due(now);
+        let (mut reply, mut saved) = (None, None);
+        while let Some(output) = self.running().trust.next_output() {
+            match output {
+                Output::Publish(secrets) => self.secrets = secrets,
+                Output::Restrict(restrictions) => self.step(Input::Restrict(restrictions), network),
+                Output::Follow(follow, _) => self.step(Input::Follow(follow), network),
+                Output::Forget(peer) => self.step(Input::Forget(peer), network),
+                Output::Save(save) => saved = Some(self.disk.save(save)),
+                Output::Update(peer, update) if !self.params.is_earlier => {
+                    let notice = Notice::Roster(update);
+                    network.with(self.id, |node, world| node.notify(peer, &notice, world));
+                }
+                Output::Request(exchange) => self.running().unsent.push(*exchange),
+                Output::Respond((), result) => reply = Some(result),
+                Output::Update(..)
+                | Output::Search
+                | Output::WithdrawPasses
+                | Output::Switching { .. }
+                | Output::Warn(_) => {}
+            }
+        }
+        saved.and_then(|it| self.handle(trust::Input::Saved(it), network)).or(reply)
     }
 
     /// Takes the node's events and hints, and updates the stored view if it has changed. Returns
@@ -180,31 +206,17 @@ impl Host {
         has_changed
     }
 
-    /// Does the work of the rotation task, and returns the requests that it starts.
-    pub(super) fn poll(&mut self, network: &mut Network) -> Vec<SyncJob> {
-        let (now, is_earlier) = (self.params.clock(network.now), self.params.is_earlier);
-        let (has_changed, process) = (self.read(network), self.running());
-        let is_due = process.syncer.due().is_some_and(|due| now.mono >= due);
-        if !network.is_private || !has_changed && process.hints.is_empty() && !is_due {
-            return Vec::new();
-        }
-        let view = process.view.clone();
-        for hint in std::mem::take(&mut process.hints) {
-            if is_earlier && matches!(hint, KeyringHint::Update(..)) {
-                continue;
-            }
-            let syncer = &mut self.process.as_mut().expect("the host runs").syncer;
-            if let Some(source) = syncer.on_hint(hint, &mut self.secrets, &view, now) {
-                self.commit(Some(source), network);
+    /// Passes the hints and the due timers to the machine, and returns the exchanges that it starts.
+    pub(super) fn poll(&mut self, network: &mut Network) -> Vec<Exchange> {
+        let (now, has_changed) = (self.params.clock(network.now), self.read(network));
+        for hint in std::mem::take(&mut self.running().hints) {
+            if !(self.params.is_earlier && matches!(hint, KeyringHint::Update(..))) {
+                self.handle(trust::Input::Hint(hint), network);
             }
         }
-        let syncer = &mut self.process.as_mut().expect("the host runs").syncer;
-        syncer.poll(&self.secrets, &view, &self.bootstrap, now.mono);
-        let updates = syncer.take_updates(&self.secrets, now.mono);
-        let jobs = syncer.take_jobs(&self.secrets, now.mono);
-        for (peer, update) in updates.into_iter().filter(|_| !is_earlier) {
-            network.with(self.id, |node, world| node.notify(peer, &Notice::Roster(update), world));
+        if has_changed || self.running().due.is_some_and(|due| now.mono >= due) {
+            self.handle(trust::Input::Tick, network);
         }
-        jobs
+        std::mem::take(&mut self.running().unsent)
     }
 }

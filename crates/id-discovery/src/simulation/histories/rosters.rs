@@ -15,7 +15,7 @@ use super::{
     seeds_by_hand,
 };
 use crate::{
-    core::PeerEvent,
+    core::{PeerEvent, trust::Change},
     simulation::{key, tests::report},
 };
 
@@ -37,16 +37,15 @@ fn enrol(cluster: &mut Cluster<'_>) -> (f64, f64) {
     let unix = host.params.clock(cluster.network.now).unix;
     let (key, name) = (invitation.public(), Some("attic".to_owned()));
     let invite = RosterChange::Invite { key, name, valid_secs: 3600, lease_secs: None };
-    host.secrets.change_roster(&invite, &host.keys, String::new(), unix).unwrap();
-    host.commit(None, &mut cluster.network);
+    host.change(Change::Roster(invite), &mut cluster.network).unwrap();
     let invited = run(cluster, 2);
     let sponsor = cluster.hosts.last_mut().unwrap();
     let roster = sponsor.secrets.roster().unwrap().id();
     let voucher = Voucher::sign(&invitation, roster, &newcomer.public());
     let join = RecordAction::Join { voucher, name: None };
     let join = SignedRecord::sign(roster, join, unix.as_secs(), &newcomer).unwrap();
-    sponsor.secrets.sponsor(&newcomer.public(), join.bytes(), unix).unwrap();
-    sponsor.commit(None, &mut cluster.network);
+    let join = Change::Join(newcomer.public(), join.bytes().to_vec());
+    sponsor.change(join, &mut cluster.network).unwrap();
     let joined = run(cluster, 8);
     let is_known =
         |it: &super::host::Host| it.secrets.is_listed(&newcomer.public(), unix.as_secs());

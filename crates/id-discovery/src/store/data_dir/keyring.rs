@@ -1,16 +1,14 @@
 //! The `keyring` file: the network's signed secrets and the trusted operators, with a checksum.
 
 use std::{
-    collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering},
 };
 
 pub(super) use id_client::local::KEYRING;
-pub(crate) use id_client::local::keyring_file::MAX_TRUSTED;
 use id_client::local::keyring_file::{KeyringFile, STATES, VERSION};
-use id_proto::{Network, NetworkTag, SecretState, SignedKeyring, iroh_base::PublicKey};
+use id_proto::{Network, SignedKeyring};
 use tracing::warn;
 
 use super::{
@@ -18,19 +16,7 @@ use super::{
     files::{quarantine, with_checksum},
 };
 use crate::core::keyring::history::SecretHistory;
-
-/// The persistent state of secret rotation.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct KeptKeyring {
-    /// The newest keyring that the node has adopted.
-    pub keyring: Option<SignedKeyring>,
-    /// The operators named by the member that invited the node.
-    pub trusted: BTreeSet<PublicKey>,
-    /// The network in which these operators are trusted. Absent in the oldest files.
-    pub network: Option<NetworkTag>,
-    /// The network's past and present secrets.
-    pub history: SecretHistory,
-}
+pub use crate::core::trust::KeptKeyring;
 
 /// A claim to exclusive use of a directory's `network`, `keyring` and `roster` files. Dropping it
 /// releases the claim.
@@ -61,22 +47,18 @@ impl DataDir {
         })
     }
 
-    /// Replaces a corrupt `keyring` by a history in which the saved secret has replaced
-    /// `configured`. An exclusion may have removed that secret, and only the file recorded it.
+    /// Replaces a corrupt `keyring`, so that the node does not return to a `configured` secret that
+    /// may have been removed.
     pub(crate) fn repair_keyring(&self, configured: &Network) {
-        let is_successor = |it: &Network| {
-            it.is_private() && it.topic() == configured.topic() && it.tag() != configured.tag()
-        };
-        let saved = self.network().ok().flatten().filter(is_successor);
-        let is_corrupt = || configured.is_private() && read(&self.path.join(KEYRING)).is_err();
-        let Some(saved) = saved.filter(|_| is_corrupt()) else { return };
+        let saved = self.network().ok().flatten();
+        let kept = saved.and_then(|it| KeptKeyring::replacing_damaged(configured, &it));
+        let Some(kept) = kept.filter(|_| read(&self.path.join(KEYRING)).is_err()) else { return };
         warn!(
             "the keyring is damaged, so the node keeps its saved secret: the configured one may have \
              been revoked. If that secret is new, stop the node and delete the file `keyring`"
         );
-        let history = [(configured.tag(), SecretState::Removed), (saved.tag(), SecretState::Used)];
-        let (network, history) = (Some(saved.tag()), SecretHistory(history.into()));
-        let kept = KeptKeyring { network, history, ..self.load_keyring() };
+        // This moves the damaged file aside.
+        self.load_keyring();
         if let Err(error) = self.save_keyring(&kept) {
             warn!(%error, "cannot save which secrets were replaced");
         }
@@ -86,23 +68,22 @@ impl DataDir {
         self.write(KEYRING, &encode(kept))
     }
 
-    /// Records that the saved keyring lacks a revocation. The marker is an empty file, which can
+    /// Records that the saved keyring, which has `version`, lacks a revocation. The marker is an empty file, which can
     /// usually be created even on a full disk.
-    pub(crate) fn mark_behind(&self, saved: &KeptKeyring) {
-        let _ = fs::File::create(self.behind_marker(saved));
+    pub(crate) fn mark_behind(&self, version: u64) {
+        let _ = fs::File::create(self.behind_marker(version));
     }
 
-    pub(crate) fn unmark_behind(&self, saved: &KeptKeyring) {
-        let _ = fs::remove_file(self.behind_marker(saved));
+    pub(crate) fn unmark_behind(&self, version: u64) {
+        let _ = fs::remove_file(self.behind_marker(version));
     }
 
-    pub(crate) fn is_marked_behind(&self, saved: &KeptKeyring) -> bool {
-        self.behind_marker(saved).exists()
+    pub(crate) fn is_marked_behind(&self, version: u64) -> bool {
+        self.behind_marker(version).exists()
     }
 
     /// Returns the marker's path. It names the version, so saving another keyring invalidates it.
-    fn behind_marker(&self, saved: &KeptKeyring) -> PathBuf {
-        let version = saved.keyring.as_ref().map_or(0, |it| it.version);
+    fn behind_marker(&self, version: u64) -> PathBuf {
         self.path.join(format!("{KEYRING}.behind-{version}"))
     }
 }
@@ -142,7 +123,9 @@ pub(crate) fn encode(kept: &KeptKeyring) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use id_proto::{Keyring, KeyringSecret, iroh_base::SecretKey};
+    use std::collections::BTreeSet;
+
+    use id_proto::{Keyring, KeyringSecret, NetworkTag, SecretState, iroh_base::SecretKey};
 
     use super::*;
 

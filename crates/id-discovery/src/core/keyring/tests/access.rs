@@ -25,7 +25,7 @@ fn founder_and_guest() -> (Secrets, Secrets) {
 }
 
 fn pull_at(to: &mut Secrets, from: &Secrets, now: u64) -> bool {
-    let response = from.respond(&to.me, &to.request(&from.me, true, now), || true, now);
+    let response = from.respond(peer(&to.me), &to.request(&from.me, true, now), now);
     response.is_ok_and(|it| to.merge_from(&from.me, it, now))
 }
 

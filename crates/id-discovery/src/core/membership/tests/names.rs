@@ -34,7 +34,9 @@ fn reservation_removes_the_peer_that_had_the_name() {
         roster.apply(&invite, &operator, 0).unwrap();
         let voucher = Voucher::sign(&invitation, roster.id(), &node.public());
         let action = RecordAction::Join { voucher, name: None };
-        roster.sponsor(SignedRecord::sign(roster.id(), action, 0, &node).unwrap(), 0).unwrap();
+        roster
+            .sponsor(&node.public(), SignedRecord::sign(roster.id(), action, 0, &node).unwrap(), 0)
+            .unwrap();
     };
     roster.apply(&admit(1, "hub"), &operator, 0).unwrap();
     assert_eq!(listed_by(&roster), [false, true, true, true, true]);

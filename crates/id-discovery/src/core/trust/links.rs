@@ -5,8 +5,8 @@
 //! is only signalled, without delay, and the neighbour pulls it, because secrets are sent only in
 //! responses to requests.
 //!
-//! If a neighbour's roster still differs after the batches, the node pulls from it. Neighbours that
-//! send no updates run earlier releases, and get the requests of the [`SyncQueue`] instead.
+//! If a neighbour's roster still differs after the batches, it is reported to the [`Schedule`]. Neighbours that
+//! send no updates run earlier releases, and get its requests instead.
 
 #[cfg(test)]
 mod tests;
@@ -22,9 +22,8 @@ use id_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::core::{
-    Bucket, Rate, keyring::Secrets, roster::Roster, sync_queue::SyncQueue, timings::ROSTER_SYNC,
-};
+use super::schedule::Schedule;
+use crate::core::{Bucket, Rate, keyring::Secrets, roster::Roster, timings::ROSTER_SYNC};
 
 /// Maximum number of records in an update. Origin: that many of the longest joins fit into a frame.
 pub(crate) const MAX_RECORDS: usize = 14;
@@ -83,7 +82,7 @@ pub(crate) enum UpdateKind {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct RosterLinks {
+pub(super) struct RosterLinks {
     links: BTreeMap<PublicKey, RosterLink>,
     /// The summary and the number of records at the last change.
     own: Option<(Summary, u32)>,
@@ -163,11 +162,11 @@ impl RosterLink {
 impl RosterLinks {
     /// Records the current neighbours, and greets the new ones. A node with neither roster nor
     /// keyring sends nothing.
-    pub(crate) fn set_neighbours(
+    pub(super) fn set_neighbours(
         &mut self,
         all: &[PublicKey],
         secrets: &Secrets,
-        queue: &mut SyncQueue,
+        schedule: &mut Schedule,
         now: Duration,
     ) {
         self.own.get_or_insert_with(|| (secrets.summary(), n_records(secrets.roster())));
@@ -177,36 +176,36 @@ impl RosterLinks {
             let link = self.links.entry(*peer).or_default();
             if has_state && link.greeted_at.is_none() {
                 link.greet(now);
-                queue.pull(*peer, now + ROSTER_SYNC.greeting);
+                schedule.pull(*peer, now + ROSTER_SYNC.greeting);
             }
         }
     }
 
     /// Returns whether `peer` is a neighbour that sends updates.
-    pub(crate) fn has_updates_of(&self, peer: &PublicKey) -> bool {
+    pub(super) fn has_updates_of(&self, peer: &PublicKey) -> bool {
         self.links.get(peer).is_some_and(|it| it.has_updates)
     }
 
     /// Returns the neighbours whose last update had `summary`.
-    pub(crate) fn agreeing(&self, summary: Summary) -> impl Iterator<Item = &PublicKey> {
+    pub(super) fn agreeing(&self, summary: Summary) -> impl Iterator<Item = &PublicKey> {
         self.links.iter().filter(move |(_, it)| it.reported == Some(summary)).map(|(peer, _)| peer)
     }
 
     /// Forgets the summaries that the neighbours have reported, since they may be outdated.
-    pub(crate) fn forget_reports(&mut self) {
+    pub(super) fn forget_reports(&mut self) {
         self.links.values_mut().for_each(|it| it.reported = None);
     }
 
-    pub(crate) fn has_updates(&self) -> bool {
+    pub(super) fn has_updates(&self) -> bool {
         self.links.values().any(|it| it.has_updates)
     }
 
     /// Spreads a change, which came from `source` unless this node made it. `unix` is in seconds.
-    pub(crate) fn on_change(
+    pub(super) fn on_change(
         &mut self,
         source: Option<PublicKey>,
         secrets: &Secrets,
-        queue: &mut SyncQueue,
+        schedule: &mut Schedule,
         (now, unix): (Duration, u64),
     ) {
         let own = secrets.summary();
@@ -249,25 +248,26 @@ impl RosterLinks {
                 if link.notice_at < now {
                     link.notice_at = now.max(link.notice_at + ROSTER_SYNC.notice_gap);
                 }
-                queue.notify((*peer).into(), admissions.as_ref().map_or(now, |_| link.notice_at));
+                schedule
+                    .notify((*peer).into(), admissions.as_ref().map_or(now, |_| link.notice_at));
             }
         }
     }
 
     /// Queues an update that tells a neighbour to pull from this node. Returns `false` if the peer
     /// is not a neighbour that exchanges updates, and needs a `Sync` notice instead.
-    pub(crate) fn notify(&mut self, peer: &PublicKey) -> bool {
+    pub(super) fn notify(&mut self, peer: &PublicKey) -> bool {
         let link = self.links.get_mut(peer).filter(|it| it.has_updates);
         link.map(|it| it.queue_update(UpdateKind::Partial, false)).is_some()
     }
 
     /// Handles a neighbour's update, and returns whether its records have changed the roster.
-    pub(crate) fn on_update(
+    pub(super) fn on_update(
         &mut self,
         peer: PublicKey,
         update: RosterUpdate,
         secrets: &mut Secrets,
-        queue: &mut SyncQueue,
+        schedule: &mut Schedule,
         (now, unix): (Duration, u64),
     ) -> bool {
         // A revoked operator could deliver records that contest its removal.
@@ -277,7 +277,7 @@ impl RosterLinks {
         let RosterUpdate { kind, summary: theirs, n_records, records } = update;
         let link = self.links.entry(peer).or_default();
         if !std::mem::replace(&mut link.has_updates, true) {
-            queue.cancel(&peer);
+            schedule.cancel(&peer);
         }
         link.reported = Some(theirs);
         // The neighbour may have missed this node's greeting.
@@ -303,7 +303,7 @@ impl RosterLinks {
         if kind == UpdateKind::Partial
             || (theirs.roster, theirs.keyrings) != (own.roster, own.keyrings)
         {
-            queue.on_notice(peer, [theirs, own], now);
+            schedule.on_report(peer, [theirs, own], now);
         } else {
             link.difference =
                 Some(Difference { summary: theirs, n_records, since, updated_at: now });
@@ -312,7 +312,7 @@ impl RosterLinks {
     }
 
     /// Returns when [`Self::poll`] has work to do.
-    pub(crate) fn due(&self) -> Option<Duration> {
+    pub(super) fn due(&self) -> Option<Duration> {
         let updates = self.links.values().filter_map(|it| self.update_due(it));
         updates.chain(self.links.values().filter_map(|it| self.repair_due(it))).min()
     }
@@ -345,10 +345,10 @@ impl RosterLinks {
     }
 
     /// Queues a pull if a difference has lasted, and returns the updates to send now.
-    pub(crate) fn poll(
+    pub(super) fn poll(
         &mut self,
         secrets: &Secrets,
-        queue: &mut SyncQueue,
+        schedule: &mut Schedule,
         now: Duration,
     ) -> Vec<(PublicKey, RosterUpdate)> {
         if self.due().is_none_or(|due| now < due) {
@@ -361,7 +361,7 @@ impl RosterLinks {
         if let Some(peer) = oldest.map(|(peer, _)| *peer)
             && let Some(theirs) = self.links.get_mut(&peer).and_then(|it| it.difference.take())
         {
-            queue.on_notice(peer, [theirs.summary, summary], now);
+            schedule.on_report(peer, [theirs.summary, summary], now);
             self.repaired_at = now;
         }
         let is_waiting = |it: &RosterLink| it.pending.is_some() && !it.is_urgent;

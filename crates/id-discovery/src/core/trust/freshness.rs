@@ -10,7 +10,7 @@ use crate::core::{Now, roster::Currency};
 
 /// The longest interval between calls of [`Freshness::observe`]. Origin: a node should recover from
 /// a wrong clock within a minute, and this is a third of that.
-pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_secs(20);
+pub(super) const REVIEW_INTERVAL: Duration = Duration::from_secs(20);
 /// The smallest jump of the wall clock that is detected. Origin: NTP corrects smaller errors
 /// gradually.
 const MIN_CLOCK_JUMP: Duration = Duration::from_secs(30);
@@ -24,15 +24,15 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The number of other members that are present, and of permanent members that are missing.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Attendance {
-    pub(crate) n_present: usize,
-    pub(crate) n_missing: usize,
+pub(super) struct Attendance {
+    pub(super) n_present: usize,
+    pub(super) n_missing: usize,
     /// Whether one of the missing is an operator that is senior to this node.
-    pub(crate) misses_senior: bool,
+    pub(super) misses_senior: bool,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Freshness {
+pub(super) struct Freshness {
     observed_at: Option<Now>,
     /// When a member first had the same roster and keyrings.
     agreed_at: Option<Duration>,
@@ -41,7 +41,7 @@ pub(crate) struct Freshness {
 
 impl Freshness {
     /// Returns whether the clock has jumped, or the process was stopped, since the last call.
-    pub(crate) fn observe(&mut self, is_isolated: bool, now: Now) -> bool {
+    pub(super) fn observe(&mut self, is_isolated: bool, now: Now) -> bool {
         let has_jumped = self.observed_at.replace(now).is_some_and(|last| {
             let elapsed = now.mono.saturating_sub(last.mono);
             elapsed > MAX_INTERVAL || now.unix.abs_diff(last.unix + elapsed) >= MIN_CLOCK_JUMP
@@ -53,15 +53,15 @@ impl Freshness {
     }
 
     /// Records that a member has this node's roster and keyrings.
-    pub(crate) fn on_agreement(&mut self, now: Duration) {
+    pub(super) fn on_agreement(&mut self, now: Duration) {
         self.agreed_at.get_or_insert(now);
     }
 
-    pub(crate) fn has_agreed(&self) -> bool {
+    pub(super) fn has_agreed(&self) -> bool {
         self.agreed_at.is_some()
     }
 
-    pub(crate) fn currency(
+    pub(super) fn currency(
         &mut self,
         attendance: impl FnOnce() -> Attendance,
         now: Duration,

@@ -1,27 +1,23 @@
-//! A seeded model test: random histories of the production `Secrets`, `KeyringSync`, `RosterLinks`
-//! and `SyncQueue`.
+//! Histories of operators that work against each other, with and without a roster.
 //!
 //! A history has two operators, partitions, crashes, full disks, restored backups, and revoked
 //! machines that keep running and issue commands. Three in four have a roster. Safety is checked
 //! after every change, and convergence after healing.
-//!
-//! The network and the disk are modelled ([`world`]): requests are instant, and machines are
-//! neighbours if they share a secret and admit each other.
 
 mod checks;
-mod world;
 
 use std::collections::BTreeSet;
 
-use id_proto::{
-    Exclusion, SecretChange,
-    iroh_base::SecretKey,
-    roster::{RecordAction, RosterChange, SignedRecord, Voucher},
-};
+use id_proto::{Exclusion, SecretChange, iroh_base::SecretKey, roster::RosterChange};
 use rand::{RngExt, seq::IteratorRandom};
 
-use self::world::{N_MACHINES, STRANGER, World};
+use self::checks::Watcher;
+use super::{Answer, Fleet, seeds_by_hand};
+use crate::core::trust::Change;
 
+const N_MACHINES: usize = 9;
+/// The machine that is never admitted.
+const STRANGER: usize = N_MACHINES - 1;
 /// The machines that are members at the start. The first two are operators.
 const N_FOUNDING: usize = 5;
 
@@ -36,23 +32,66 @@ struct Ledger {
 }
 
 struct History {
-    world: World,
+    world: Fleet<Watcher>,
     ledger: Ledger,
+}
+
+impl Fleet<Watcher> {
+    fn change_roster(&mut self, at: usize, change: &RosterChange) -> bool {
+        self.try_change(at, Change::Roster(change.clone()))
+    }
+
+    fn change_secrets(&mut self, at: usize, change: SecretChange) -> bool {
+        self.try_change(at, Change::Secrets(change))
+    }
+
+    /// Returns whether the node has made the change, even if it could not save it.
+    fn try_change(&mut self, at: usize, change: Change) -> bool {
+        let text = format!("{change:?}");
+        let answer = self.command(at, change);
+        self.note(format_args!("{at} commands {text:.40}: {answer:?}"));
+        self.observer.n_failed_writes += usize::from(answer == Answer::Unsaved);
+        matches!(answer, Answer::Confirmed | Answer::Unsaved)
+    }
+
+    /// Crashes a running machine, or starts a stopped one.
+    fn toggle_power(&mut self, at: usize) {
+        self.note(format_args!("the power of {at} is toggled"));
+        if self.is_running(at) { self.kill(at) } else { self.boot(at) }
+    }
+
+    fn restore(&mut self, at: usize) {
+        if let Some(backup) = self.observer.backups[at].iter().choose(&mut self.world.rng).cloned()
+        {
+            self.note(format_args!("{at} is restored"));
+            self.machines[at].disk = Some(backup);
+            self.observer.n_restores += 1;
+            self.boot(at);
+        }
+    }
+
+    fn partition(&mut self) {
+        let n_sides = self.rng.random_range(2..4);
+        let sides = [(); N_MACHINES].map(|()| self.rng.random_range(0..n_sides));
+        self.note(format_args!("the sides are {sides:?}"));
+        self.machines.iter_mut().zip(sides).for_each(|(it, side)| it.side = side);
+    }
 }
 
 impl History {
     fn new(seed: u64) -> Self {
-        let mut history = Self { world: World::new(seed), ledger: Ledger::default() };
-        let world = &mut history.world;
-        (0..N_FOUNDING).for_each(|at| world.install(at, "first"));
-        world.run_for(2);
-        if world.has_roster {
-            let members = (0..N_FOUNDING).map(|at| (world.id(at), Some(at.to_string()))).collect();
-            assert!(world.change_roster(0, &RosterChange::Adopt(members)));
-            assert!(world.change_roster(0, &RosterChange::AddOperator(world.id(1))));
-            world.run_for(2);
+        let has_roster = !seed.is_multiple_of(4);
+        let mut world = Fleet::new(seed, N_MACHINES, Watcher { has_roster, ..Watcher::default() });
+        let operators: BTreeSet<_> =
+            world.machines[..2].iter().map(|it| it.operator_key()).collect();
+        world.machines.iter_mut().for_each(|it| it.trusted = operators.clone());
+        if has_roster {
+            world.found(N_FOUNDING, 2);
+        } else {
+            (0..N_FOUNDING).for_each(|at| world.install(at, "first", 0..N_FOUNDING));
+            world.run_for(4);
         }
-        history
+        Self { world, ledger: Ledger::default() }
     }
 
     fn step(&mut self) {
@@ -75,8 +114,8 @@ impl History {
                 steps.into_iter().take(n_steps).for_each(|it| _ = world.change_secrets(by, it));
             }
             15 => self.start_stranger(),
-            16 if world.has_roster => self.remove_authority(operator),
-            _ if world.has_roster => self.invite_and_join(operator),
+            16 if world.observer.has_roster => self.remove_authority(operator),
+            _ if world.observer.has_roster => self.invite_and_join(operator),
             _ => world.partition(),
         }
         let secs = [0, 0, 1, 3, 40][self.world.rng.random_range(0..5)];
@@ -86,7 +125,7 @@ impl History {
     /// Restores a machine from its first or a later backup.
     fn restore(&mut self, at: usize) {
         // Without a roster, nothing tells a restored operator that a secret was removed.
-        if self.world.has_roster || at >= 2 {
+        if self.world.observer.has_roster || at >= 2 {
             self.world.restore(at);
             self.ledger.acknowledged.retain(|(by, _)| *by != at);
             self.ledger.invitations.iter_mut().for_each(|(_, is_stolen)| *is_stolen &= at != 0);
@@ -95,7 +134,7 @@ impl History {
 
     fn revoke(&mut self, by: usize, target: usize) {
         let (id, world) = (self.world.id(target), &mut self.world);
-        let is_done = if world.has_roster {
+        let is_done = if world.observer.has_roster {
             world.change_roster(by, &RosterChange::Revoke { keys: vec![id], with_members: false })
         } else {
             let members = (0..N_FOUNDING).map(|at| world.id(at)).collect();
@@ -142,14 +181,9 @@ impl History {
             let new = (N_FOUNDING..STRANGER).find(|at| world.machines[*at].disk.is_none());
             let Some((new, (key, _))) = new.zip(self.ledger.invitations.last()) else { return };
             let sponsor = world.rng.random_range(0..new);
-            let Some(id) = world.secrets(sponsor).and_then(|it| it.summary().roster) else {
-                return;
-            };
-            let voucher = Voucher::sign(key, id, &world.id(new));
-            let action = RecordAction::Join { voucher, name: Some("new".to_owned()) };
-            let identity = &world.machines[new].keys.identity;
-            let record = SignedRecord::sign(id, action, world.now.as_secs(), identity).unwrap();
-            world.join(new, sponsor, &record);
+            let Some(invitation) = world.invitation(sponsor, key.clone()) else { return };
+            let is_admitted = world.enrol(new, sponsor, &invitation);
+            world.note(format_args!("{new} joins at {sponsor}: {is_admitted}"));
             if world.rng.random() {
                 world.partition();
             }
@@ -159,7 +193,7 @@ impl History {
     /// Starts a machine that was never admitted, with a secret that both operators have removed.
     fn start_stranger(&mut self) {
         let removed = |at: usize| -> BTreeSet<_> {
-            let saved = self.world.machines[at].disk.iter().flat_map(|it| &it.keyring);
+            let saved = self.world.machines[at].disk.iter().flat_map(|it| &it.kept.keyring);
             let secrets = saved.flat_map(|it| &it.secrets);
             secrets
                 .filter(|it| it.state == id_proto::SecretState::Removed)
@@ -168,7 +202,7 @@ impl History {
         };
         let leaked = (&removed(0) & &removed(1)).pop_first();
         if let Some(secret) = leaked.filter(|_| self.world.machines[STRANGER].disk.is_none()) {
-            self.world.install(STRANGER, &secret);
+            self.world.install(STRANGER, &secret, 0..N_FOUNDING);
         }
     }
 }
@@ -198,9 +232,9 @@ fn run(seeds: std::ops::Range<u64>) {
             usize::from(roster.is_some_and(|it| it.operators().len() < 2));
         coverage.invitations_reused += ledger.n_reused;
         coverage.strangers += usize::from(world.machines[STRANGER].disk.is_some());
-        coverage.conflicts += usize::from(world.saw_conflict);
-        coverage.failed_writes += world.n_failed_writes;
-        coverage.restores += world.n_restores;
+        coverage.conflicts += usize::from(world.observer.saw_conflict);
+        coverage.failed_writes += world.observer.n_failed_writes;
+        coverage.restores += world.observer.n_restores;
     }
     let Coverage { revocations, operators_removed, invitations_reused, strangers, .. } = coverage;
     let faults = [coverage.conflicts, coverage.failed_writes, coverage.restores];
@@ -216,7 +250,5 @@ fn random_histories_converge_safely() {
 #[test]
 #[ignore = "takes minutes; N is the number of histories, FROM the first seed"]
 fn any_number_of_histories_by_hand() {
-    let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
-    let first = number("FROM", 0);
-    run(first..first + number("N", 10_000));
+    run(seeds_by_hand(10_000));
 }

@@ -7,8 +7,8 @@ use id_proto::{
 use super::*;
 use crate::core::{
     keyring::{ActiveNetworks, SigningKeys},
-    sync_queue::SyncKind,
     timings::ROSTER_SYNC,
+    trust::schedule::Purpose,
 };
 
 const UNIX: u64 = 1_800_000_000;
@@ -29,7 +29,7 @@ struct Node {
     seed: u8,
     secrets: Secrets,
     links: RosterLinks,
-    queue: SyncQueue,
+    queue: Schedule,
 }
 
 impl Node {
@@ -37,7 +37,7 @@ impl Node {
         let used = Network::derive("office", "first").unwrap();
         let networks = ActiveNetworks { used, accepted: Vec::new() };
         let secrets = Secrets::new(id(seed), networks, [id(100)].into(), Default::default());
-        Self { seed, secrets, links: RosterLinks::default(), queue: SyncQueue::default() }
+        Self { seed, secrets, links: RosterLinks::default(), queue: Schedule::default() }
     }
 
     fn link(&mut self, seeds: &[u8], now: Duration) {
@@ -78,10 +78,10 @@ impl Node {
         self.updates(now).remove(&id(to.seed)).map(|it| to.receive(self.seed, it, now));
     }
 
-    fn requests(&mut self, now: Duration) -> Vec<SyncKind> {
+    fn requests(&mut self, now: Duration) -> Vec<Purpose> {
         self.updates(now);
-        std::iter::from_fn(|| self.queue.poll(self.secrets.summary(), now))
-            .map(|it| it.kind)
+        std::iter::from_fn(|| self.queue.take_job(|| self.secrets.summary(), now))
+            .map(|it| it.purpose)
             .collect()
     }
 }
@@ -93,9 +93,8 @@ fn pair() -> (Node, Node) {
     let lease_secs = Some(LEASE);
     operator
         .change(RosterChange::Invite { key: id(50), name: None, valid_secs: 60, lease_secs }, at);
-    member
-        .secrets
-        .merge(operator.secrets.difference(&member.secrets.request(&id(1), true, UNIX)), UNIX);
+    let response = operator.secrets.welcome(&id(2), UNIX).unwrap();
+    member.secrets.merge_from(&id(1), response, UNIX);
     operator.link(&[2], at);
     member.link(&[1], at);
     operator.send(&mut member, at);
@@ -185,7 +184,7 @@ fn revocation_bypasses_the_batches_and_is_pulled() {
     operator.revoke(3, T);
     operator.send(&mut member, T);
     assert!(!member.secrets.is_revoked(&id(3)), "it comes with its keyring");
-    assert_eq!(member.requests(T), [SyncKind::Pull]);
+    assert_eq!(member.requests(T), [Purpose::Pull]);
 }
 
 #[test]
@@ -255,7 +254,7 @@ fn lost_batch_is_pulled_by_the_node_that_lacks_it() {
     operator.send(&mut member, T);
     member.send(&mut operator, T);
     assert_eq!(member.requests(T), []);
-    assert_eq!(member.requests(T + LAG), [SyncKind::Pull]);
+    assert_eq!(member.requests(T + LAG), [Purpose::Pull]);
     assert_eq!(operator.requests(T + LAG), []);
 }
 
@@ -263,16 +262,16 @@ fn lost_batch_is_pulled_by_the_node_that_lacks_it() {
 fn earlier_release_gets_spaced_notices_but_revocations_at_once() {
     let (mut operator, _) = pair();
     operator.link(&[2, 3], T);
-    assert_eq!(operator.requests(T + ROSTER_SYNC.greeting), [SyncKind::Pull]);
+    assert_eq!(operator.requests(T + ROSTER_SYNC.greeting), [Purpose::Pull]);
     let now = 2 * T;
     operator.admit(10, now);
-    assert_eq!(operator.requests(now), [SyncKind::Notice]);
+    assert_eq!(operator.requests(now), [Purpose::Notice]);
     let soon = now + ROSTER_SYNC.notice_gap / 4;
     (11..15).for_each(|seed| operator.admit(seed, soon));
     assert_eq!(operator.requests(soon), []);
-    assert_eq!(operator.requests(now + ROSTER_SYNC.notice_gap), [SyncKind::Notice]);
+    assert_eq!(operator.requests(now + ROSTER_SYNC.notice_gap), [Purpose::Notice]);
     operator.revoke(10, now + ROSTER_SYNC.notice_gap);
-    assert_eq!(operator.requests(now + ROSTER_SYNC.notice_gap), [SyncKind::Notice]);
+    assert_eq!(operator.requests(now + ROSTER_SYNC.notice_gap), [Purpose::Notice]);
 }
 
 #[test]
@@ -297,7 +296,7 @@ fn difference_is_pulled_late_while_records_keep_arriving() {
     let pulled = times.find(|(n, now)| {
         operator.admit(10 + n, *now);
         operator.send(&mut member, *now);
-        member.requests(*now) == [SyncKind::Pull]
+        member.requests(*now) == [Purpose::Pull]
     });
     assert!(
         (ROSTER_SYNC.max_pull_delay..ROSTER_SYNC.max_pull_delay + LAG)

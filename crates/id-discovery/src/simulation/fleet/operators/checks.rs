@@ -3,15 +3,19 @@
 use std::collections::BTreeSet;
 
 use id_proto::{
-    Network, SecretState, iroh_base::PublicKey, limits::MAX_SECRETS, roster::RecordAction,
+    KeyringSecret, Network, SecretState,
+    iroh_base::PublicKey,
+    limits::MAX_SECRETS,
+    roster::{RecordAction, SyncResponse},
 };
 
-use super::{
-    Ledger, N_FOUNDING,
-    world::{N_MACHINES, STRANGER, World},
-};
+use super::{Ledger, N_FOUNDING, N_MACHINES, STRANGER};
 use crate::{
     core::{AccessList, keyring::Secrets},
+    simulation::{
+        fleet::{Fleet, Observer, World},
+        stand_ins::Disk,
+    },
     testing::id,
 };
 
@@ -20,27 +24,60 @@ const HEALING_SECS: u64 = 3600;
 
 /// Returns the revocations that a node holds, read from its data and not from its decisions.
 fn revocations(secrets: &Secrets) -> BTreeSet<PublicKey> {
-    match &secrets.roster {
+    match secrets.roster() {
         Some(roster) => roster.revoked().clone(),
         None => secrets
-            .keyring
-            .iter()
-            .chain(&secrets.rivals)
+            .keyring()
+            .into_iter()
+            .chain(secrets.rivals())
             .flat_map(|it| &it.excluded)
             .copied()
             .collect(),
     }
 }
 
-/// A node that knows of a revocation responds to no request of that id.
-pub(super) fn check_served(world: &World, server: usize, caller: usize) {
-    let is_revoked = revocations(world.secrets(server).unwrap()).contains(&world.id(caller));
-    assert!(!is_revoked, "seed {}: {server} served the revoked {caller}", world.seed);
+#[derive(Default)]
+pub(super) struct Watcher {
+    pub(super) has_roster: bool,
+    /// Each machine's first save, and every fourth after it.
+    pub(super) backups: [Vec<Disk>; N_MACHINES],
+    pub(super) n_saves: usize,
+    pub(super) saw_conflict: bool,
+    pub(super) n_failed_writes: usize,
+    pub(super) n_restores: usize,
+}
+
+impl Observer for Watcher {
+    fn on_change(&mut self, world: &World, at: usize) {
+        self.saw_conflict |= !world.secrets(at).unwrap().rivals().is_empty();
+        check_access(world, self, at);
+    }
+
+    fn on_saved(&mut self, world: &World, at: usize) {
+        self.n_saves += 1;
+        if self.backups[at].is_empty() || self.n_saves.is_multiple_of(4) {
+            self.backups[at].extend(world.machines[at].disk.clone());
+        }
+    }
+
+    /// A node that knows of a revocation sends that id only the notice, which names no operator.
+    fn on_response(
+        &mut self,
+        world: &World,
+        server: usize,
+        caller: usize,
+        response: &SyncResponse,
+    ) {
+        let is_notice = response.operators.is_empty() && response.keyrings.is_empty();
+        if revocations(world.secrets(server).unwrap()).contains(&world.id(caller)) && !is_notice {
+            world.fail(format_args!("{server} served the revoked {caller}"));
+        }
+    }
 }
 
 /// A node's networks refuse the ids that it knows as revoked. If such a machine has a network's
 /// secret, they refuse new ids too.
-pub(super) fn check_access(world: &World, at: usize) {
+fn check_access(world: &World, watcher: &Watcher, at: usize) {
     let (secrets, seed) = (world.secrets(at).unwrap(), world.seed);
     let (revoked, restrictions) =
         (revocations(secrets), secrets.restrictions(&[], world.now.as_secs()));
@@ -64,25 +101,26 @@ pub(super) fn check_access(world: &World, at: usize) {
     };
     assert!(
         at >= 2
-            || world.n_restores > 0 && world.has_roster
+            || watcher.n_restores > 0 && watcher.has_roster
             || !secrets.wanted().all().any(is_given),
         "seed {seed}: a machine that was never admitted has the secret\n{}",
-        describe(world)
+        world.report()
     );
     // An operator that pulls from the stranger receives a secret of the stranger, and ignores it.
     let n_real = stranger
-        .difference(&world.machines[STRANGER].invented)
+        .iter()
+        .filter(|it| !it.starts_with(&format!("{STRANGER}:")))
         .filter(|it| world.machines[..2].iter().any(|by| by.given.contains(*it)))
         .count();
     assert!(
-        !world.has_roster || n_real <= 1,
+        !watcher.has_roster || n_real <= 1,
         "seed {seed}: a stranger was given a keyring\n{}",
-        describe(world)
+        world.report()
     );
 }
 
 /// Ends all faults, and checks the state that the members converge on.
-pub(super) fn heal_and_check(world: &mut World, ledger: &mut Ledger) {
+pub(super) fn heal_and_check(world: &mut Fleet<Watcher>, ledger: &mut Ledger) {
     for at in 0..N_MACHINES {
         (world.machines[at].side, world.machines[at].is_full) = (0, false);
         if world.secrets(at).is_none() {
@@ -99,7 +137,7 @@ pub(super) fn heal_and_check(world: &mut World, ledger: &mut Ledger) {
         }
     }
     let seed = world.seed;
-    let Some(members) = members else { panic!("seed {seed}: no convergence\n{}", describe(world)) };
+    let Some(members) = members else { panic!("seed {seed}: no convergence\n{}", world.report()) };
     for at in members.iter().copied() {
         let summary = world.secrets(at).unwrap().summary();
         world.toggle_power(at);
@@ -115,7 +153,7 @@ pub(super) fn heal_and_check(world: &mut World, ledger: &mut Ledger) {
     // Without a roster, that includes the machines that have missed too many changes.
     let is_entitled = |at: &usize| {
         let is_listed = *at < N_FOUNDING && !revocations(last).contains(&world.id(*at));
-        members.contains(at) || (!world.has_roster && is_listed)
+        members.contains(at) || (!world.observer.has_roster && is_listed)
     };
     for at in (0..N_MACHINES).filter(|at| !is_entitled(at)) {
         // The stranger's secret stays if its removal was lost with a restored backup.
@@ -124,7 +162,7 @@ pub(super) fn heal_and_check(world: &mut World, ledger: &mut Ledger) {
         assert!(
             is_safe || is_forgotten(world, last, at),
             "seed {seed}: {at} has the secret: {why:?}\n{}",
-            describe(world)
+            world.report()
         );
     }
     let counts = |by: &PublicKey| last.roster().is_none_or(|it| it.operators().contains(by));
@@ -148,9 +186,9 @@ pub(super) fn heal_and_check(world: &mut World, ledger: &mut Ledger) {
 }
 
 /// Returns whether every member's record of the machine was lost with restored backups.
-fn is_forgotten(world: &World, last: &Secrets, at: usize) -> bool {
+fn is_forgotten(world: &Fleet<Watcher>, last: &Secrets, at: usize) -> bool {
     let is_unknown = last.roster().is_some_and(|it| !it.former().contains_key(&world.id(at)));
-    is_unknown && world.n_restores > 0
+    is_unknown && world.observer.n_restores > 0
 }
 
 fn check_invitations(world: &World, last: &Secrets, ledger: &mut Ledger) {
@@ -185,9 +223,9 @@ impl Held {
         };
         let revocations = match secrets.roster() {
             Some(roster) => roster.records().filter_map(revocation).collect(),
-            None => revocations(secrets).into_iter().map(|it| (secrets.me, it)).collect(),
+            None => revocations(secrets).into_iter().map(|it| (secrets.me(), it)).collect(),
         };
-        let listed = secrets.keyring.iter().flat_map(|it| &it.secrets);
+        let listed = secrets.keyring().into_iter().flat_map(|it| &it.secrets);
         let removed = listed.filter(|it| it.state == SecretState::Removed);
         Self { revocations, removed: removed.map(|it| it.secret.clone()).collect() }
     }
@@ -195,7 +233,7 @@ impl Held {
 
 /// Returns the members, if they all have one operator's state, hear each other and have no
 /// unfinished work.
-fn converged(world: &World) -> Option<Vec<usize>> {
+fn converged(world: &Fleet<Watcher>) -> Option<Vec<usize>> {
     let members_by = |operator: usize| {
         let secrets = world.secrets(operator)?;
         let is_member = |at: &usize| match secrets.roster() {
@@ -212,7 +250,7 @@ fn converged(world: &World) -> Option<Vec<usize>> {
         // Without a roster, an untrusted machine may keep a secret of its own beside the shared one.
         let agrees = |at: &usize| {
             let own = world.secrets(*at).unwrap();
-            let is_own = !world.has_roster
+            let is_own = !world.observer.has_roster
                 && *at >= 2
                 && own.keyring().is_some_and(|it| !secrets.trusts(&it.operator));
             let present = world.present(*at);
@@ -230,28 +268,8 @@ fn converged(world: &World) -> Option<Vec<usize>> {
 /// Returns whether a machine's secret has dropped out of the operator's keyring. Without a roster, it
 /// then needs a new invitation.
 fn has_missed_too_many(machine: &Secrets, operator: &Secrets) -> bool {
-    operator.networks.len() == MAX_SECRETS && !operator.is_in_keyring(machine.wanted().used.tag())
-}
-
-fn describe(world: &World) -> String {
-    let index = |key: &PublicKey| (0..N_MACHINES).find(|at| world.id(*at) == *key);
-    let line = |at: usize| {
-        let secrets = world.secrets(at)?;
-        let revoked: Vec<_> = revocations(secrets).iter().map(index).collect();
-        let keyring = secrets.keyring().map(|it| {
-            let all: Vec<_> = it.secrets.iter().map(|it| (&it.secret[..4], it.state)).collect();
-            format!(
-                "v{} by {} {all:?}, {} stolen",
-                it.version % 10_000_000,
-                it.operator.fmt_short(),
-                it.n_stolen
-            )
-        });
-        let (records, present) = (secrets.summary().records[0], world.present(at));
-        Some(format!(
-            "{at}: records {records}, revoked {revoked:?}, {keyring:?}, {:?}, hears {present:?}\n",
-            secrets.unfinished()
-        ))
-    };
-    (0..N_MACHINES).filter_map(line).collect()
+    let used = machine.wanted().used.invitation().secret;
+    let is_beyond =
+        |it: &[KeyringSecret]| it.len() == MAX_SECRETS && it.iter().all(|it| it.secret != used);
+    operator.keyring().is_some_and(|it| is_beyond(&it.secrets))
 }

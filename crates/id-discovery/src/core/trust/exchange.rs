@@ -1,0 +1,115 @@
+//! The calls that make up one pull or notice. The result of each call decides the next.
+
+use std::{collections::VecDeque, ops::ControlFlow};
+
+use id_client::{AskError, FailKind};
+use id_proto::{
+    Network, SyncRequest,
+    iroh_base::{EndpointAddr, SecretKey},
+    roster::{SignedRecord, SyncResponse},
+};
+
+use super::schedule::Job;
+use crate::core::{keyring::Secrets, roster::Roster};
+
+/// One request to the peer.
+#[derive(Debug)]
+pub(crate) enum Call {
+    /// `Join`, with a record that this node has signed.
+    Join(SignedRecord),
+    /// `Sync`. The records that the roster contains need not be verified again.
+    Sync(Box<SyncRequest>, Option<Roster>),
+    /// `Keyring`, with a proof for this network, and this node's version. Only a peer that predates
+    /// `Sync` gets it.
+    Keyring(Box<Network>, u64),
+}
+
+/// A finished exchange.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    pub(super) job: Job,
+    pub(super) result: Result<SyncResponse, AskError>,
+    /// Whether the peer predates `Sync`, so that the response has no summary.
+    pub(super) is_legacy: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Exchange {
+    job: Job,
+    /// The calls that are still to try, each with its condition.
+    calls: VecDeque<(When, Call)>,
+    /// The condition of the last call.
+    last: When,
+    is_legacy: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum When {
+    /// No call has succeeded.
+    Always,
+    /// The peer has refused `Sync`. This node's lease has then lapsed in the peer's roster, and the
+    /// secret has changed since.
+    Refused,
+    /// The peer does not support `Sync`.
+    Unsupported,
+}
+
+impl Exchange {
+    /// Plans the calls of `job`. `now` is the Unix time in seconds.
+    pub(super) fn new(job: Job, secrets: &Secrets, identity: &SecretKey, now: u64) -> Self {
+        let request = secrets.request(&job.peer.id, job.is_pull(), now);
+        let roster = secrets.roster().filter(|_| job.is_pull()).cloned();
+        let mut calls = VecDeque::from([(When::Always, Call::Sync(request.into(), roster))]);
+        if let Some(admission) = secrets.admission().filter(|_| job.is_pull()) {
+            let sign = |join| SignedRecord::sign(admission.roster, join, now, identity).ok();
+            let joins = secrets.applications(now).into_iter().filter_map(sign).map(Call::Join);
+            // A node that knows that it is not on the roster applies first, because a `Sync` might
+            // succeed without admitting it.
+            match secrets.needs_sponsor(now) {
+                true => joins.rev().for_each(|it| calls.push_front((When::Always, it))),
+                false => calls.extend(joins.map(|it| (When::Refused, it))),
+            }
+        }
+        if job.is_pull() && secrets.roster().is_none() {
+            let call = |it: &Network| Call::Keyring(it.clone().into(), secrets.version());
+            calls.extend(secrets.wanted().all().map(|it| (When::Unsupported, call(it))));
+        }
+        Self { job, calls, last: When::Always, is_legacy: false }
+    }
+
+    pub(crate) fn peer(&mut self) -> &mut EndpointAddr {
+        &mut self.job.peer
+    }
+
+    /// Returns the first call.
+    pub(crate) fn begin(&mut self) -> Call {
+        self.calls.pop_front().expect("there is a `Sync` call").1
+    }
+
+    /// Takes the result of a call. Returns the next call, or else the result of the exchange.
+    pub(crate) fn resume(
+        &mut self,
+        result: Result<SyncResponse, AskError>,
+    ) -> ControlFlow<Result<SyncResponse, AskError>, Call> {
+        let Err(error) = &result else { return ControlFlow::Break(result) };
+        let next = match (self.last, error.kind) {
+            _ if self.calls.front().is_some_and(|it| it.0 == When::Always) => When::Always,
+            (When::Unsupported, FailKind::NotMember) => When::Unsupported,
+            (When::Unsupported, _) => return ControlFlow::Break(result),
+            (_, FailKind::Unsupported) => When::Unsupported,
+            (When::Refused, _) | (When::Always, FailKind::NotMember) => When::Refused,
+            (When::Always, _) => return ControlFlow::Break(result),
+        };
+        let at = self.calls.iter().position(|it| it.0 == next);
+        let Some((_, call)) = at.and_then(|at| self.calls.remove(at)) else {
+            return ControlFlow::Break(result);
+        };
+        (self.last, self.is_legacy) = (next, next == When::Unsupported);
+        ControlFlow::Continue(call)
+    }
+
+    /// Ends the exchange, with its result or with the failure of its connection.
+    pub(crate) fn end(self, result: Result<SyncResponse, AskError>) -> Outcome {
+        Outcome { job: self.job, result, is_legacy: self.is_legacy }
+    }
+}

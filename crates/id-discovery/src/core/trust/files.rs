@@ -1,0 +1,236 @@
+//! The content of the files that hold a node's roster and secrets, and the order of their writes.
+
+use std::collections::BTreeSet;
+
+pub(super) use id_client::local::keyring_file::MAX_TRUSTED;
+use id_proto::{
+    Network, NetworkTag, SecretState, SignedKeyring,
+    iroh_base::PublicKey,
+    roster::{Digest, RosterId, SyncResponse},
+};
+
+use super::SecretSettings;
+use crate::core::{
+    keyring::{Admission, PersistedSecrets, Secrets, history::SecretHistory},
+    roster::Roster,
+};
+
+/// The persistent state of secret rotation.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct KeptKeyring {
+    /// The newest keyring that the node has adopted.
+    pub keyring: Option<SignedKeyring>,
+    /// The operators named by the member that invited the node.
+    pub trusted: BTreeSet<PublicKey>,
+    /// The network in which these operators are trusted. Absent in the oldest files.
+    pub network: Option<NetworkTag>,
+    /// The network's past and present secrets.
+    pub history: SecretHistory,
+}
+
+impl KeptKeyring {
+    pub(super) fn of(secrets: &Secrets, trusted: &BTreeSet<PublicKey>) -> Self {
+        Self {
+            keyring: secrets.keyring().cloned(),
+            trusted: trusted.clone(),
+            network: Some(secrets.wanted().used.tag()),
+            history: secrets.history().clone(),
+        }
+    }
+
+    /// Returns the replacement for a damaged file: a history in which the `saved` secret has
+    /// replaced the `configured` one. An exclusion may have removed that secret, and only the file
+    /// recorded it. Returns `None` if the saved secret cannot be its successor.
+    pub(crate) fn replacing_damaged(configured: &Network, saved: &Network) -> Option<Self> {
+        let is_successor = configured.is_private()
+            && saved.is_private()
+            && saved.topic() == configured.topic()
+            && saved.tag() != configured.tag();
+        let history = [(configured.tag(), SecretState::Removed), (saved.tag(), SecretState::Used)];
+        let (network, history) = (Some(saved.tag()), SecretHistory(history.into()));
+        is_successor.then(|| Self { network, history, ..Self::default() })
+    }
+
+    /// Returns the keyring's version, or 0 without a keyring.
+    pub(crate) fn version(&self) -> u64 {
+        self.keyring.as_ref().map_or(0, |it| it.version)
+    }
+
+    fn excluded(&self) -> BTreeSet<PublicKey> {
+        self.keyring.as_ref().map(|it| it.excluded.clone()).unwrap_or_default()
+    }
+}
+
+/// The files that a node has found at its start. A damaged file counts as missing.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Files {
+    pub(crate) kept: KeptKeyring,
+    /// The network of the primary secret.
+    pub(crate) used: Option<Network>,
+    pub(crate) roster: Option<Roster>,
+    pub(crate) admission: Option<Admission>,
+    /// Whether the previous run knew a revocation that the saved keyring lacks.
+    pub(crate) is_behind: bool,
+}
+
+impl Files {
+    /// Returns the first files of a node that has founded or joined a roster.
+    pub(crate) fn of(secrets: &Secrets) -> Self {
+        // Save the founder as a trusted operator, so that the node accepts the roster again from
+        // its peers if the roster file is damaged.
+        let founder = secrets.roster().map(|it| it.origin().signer).into_iter().collect();
+        Self::with_trusted(secrets, &founder)
+    }
+
+    fn with_trusted(secrets: &Secrets, trusted: &BTreeSet<PublicKey>) -> Self {
+        Self {
+            kept: KeptKeyring::of(secrets, trusted),
+            used: Some(secrets.wanted().used),
+            roster: secrets.roster().cloned(),
+            admission: secrets.admission().cloned(),
+            is_behind: false,
+        }
+    }
+
+    /// Validates a sponsor's response to a join of the roster `id`, and returns the files that
+    /// replace these. `now` is the Unix time in seconds.
+    pub(crate) fn after_joining(
+        self,
+        me: PublicKey,
+        id: RosterId,
+        mut response: SyncResponse,
+        now: u64,
+    ) -> Option<Self> {
+        (response.summary.roster == Some(id)).then_some(())?;
+        let roster = Roster::new(id, std::mem::take(&mut response.records), now)?;
+        roster.member(&me, now)?;
+        let network = Network::of_keyring(response.keyrings.first()?).ok()?;
+        // Keep the history of this network's secrets, so that settings that name an earlier secret
+        // stay valid.
+        let history = self.used.filter(|it| it.topic() == network.topic());
+        let history = history.map(|_| self.kept.history).unwrap_or_default();
+        let kept = KeptKeyring { history, ..KeptKeyring::default() };
+        let files = Self { kept, roster: Some(roster), ..Self::default() };
+        let mut secrets = files.resume(me, &SecretSettings::of(network));
+        secrets.merge_keyrings(response.keyrings);
+        (secrets.roster().is_some() && secrets.keyring().is_some()).then(|| Self::of(&secrets))
+    }
+
+    /// Returns the secrets of a node that starts with these files. They trust no operator yet. The
+    /// keyring's signer was validated when the keyring was adopted.
+    pub(crate) fn resume(self, me: PublicKey, settings: &SecretSettings) -> Secrets {
+        let Self { kept: KeptKeyring { keyring, history, .. }, used, roster, admission, is_behind } =
+            self;
+        let persisted = PersistedSecrets { keyring, history, used, roster, admission, is_behind };
+        Secrets::new(me, settings.wanted(), BTreeSet::new(), persisted)
+    }
+
+    /// Returns the save that puts these files into a directory, whatever it holds.
+    pub(crate) fn into_save(self) -> Save {
+        Written::default().save_of(self)
+    }
+}
+
+/// An atomic change of one file.
+#[derive(Debug, Clone)]
+pub(crate) enum Write {
+    Roster(Roster),
+    Keyring(KeptKeyring),
+    Network(Box<Network>),
+    Admission(Admission),
+    /// Records that the saved keyring, which has this version, lacks a revocation. Never fails.
+    MarkBehind(u64),
+    /// Removes that mark. Never fails.
+    UnmarkBehind(u64),
+}
+
+/// The writes that bring the files up to date.
+#[derive(Debug, Clone)]
+pub(crate) struct Save {
+    writes: Vec<Write>,
+    /// The version of the saved keyring, if it lacks a revocation that the new one has.
+    behind: Option<u64>,
+}
+
+/// The end of a [`Save`].
+#[derive(Debug)]
+pub(crate) struct Saved {
+    /// The writes that have succeeded.
+    done: Vec<Write>,
+    /// Why the next write has failed.
+    pub(crate) error: Option<String>,
+}
+
+impl Save {
+    /// Passes the writes to `write` in their order, and stops at the first failure.
+    ///
+    /// # Errors
+    ///
+    /// Returns that failure, and the writes before it.
+    pub(crate) fn try_perform<E>(
+        self,
+        mut write: impl FnMut(&Write) -> Result<(), E>,
+    ) -> (Vec<Write>, Result<(), E>) {
+        let mut done = Vec::new();
+        let result = self.writes.into_iter().try_for_each(|it| write(&it).map(|()| done.push(it)));
+        if let Some(version) = self.behind
+            && !done.iter().any(|it| matches!(it, Write::Keyring(_)))
+        {
+            let _ = write(&Write::MarkBehind(version));
+        }
+        (done, result)
+    }
+
+    /// Like [`Self::try_perform`], but returns the input for the machine.
+    pub(crate) fn perform<E: ToString>(self, write: impl FnMut(&Write) -> Result<(), E>) -> Saved {
+        let (done, result) = self.try_perform(write);
+        Saved { done, error: result.err().map(|it| it.to_string()) }
+    }
+}
+
+/// What the files hold, so that only changed files are written.
+#[derive(Debug, Default)]
+pub(super) struct Written {
+    roster: Option<Digest>,
+    /// `None` until this run has saved it.
+    admission: Option<Admission>,
+    pub(super) kept: KeptKeyring,
+}
+
+impl Written {
+    pub(super) fn new(roster: Option<&Roster>, kept: KeptKeyring) -> Self {
+        Self { roster: roster.map(Roster::digest), admission: None, kept }
+    }
+
+    /// Returns the save of `secrets`. `trusted` are the operators that inviters have named.
+    pub(super) fn save(&self, secrets: &Secrets, trusted: &BTreeSet<PublicKey>) -> Save {
+        self.save_of(Files::with_trusted(secrets, trusted))
+    }
+
+    /// The roster comes first, because a node must never have saved a secret without the
+    /// revocations that preceded it.
+    fn save_of(&self, Files { kept, used, roster, admission, .. }: Files) -> Save {
+        let version = self.kept.version();
+        let behind = (!kept.excluded().is_subset(&self.kept.excluded())).then_some(version);
+        let unmark = (kept.keyring != self.kept.keyring).then_some(Write::UnmarkBehind(version));
+        let writes = [
+            roster.filter(|it| Some(it.digest()) != self.roster).map(Write::Roster),
+            Some(kept).filter(|it| *it != self.kept).map(Write::Keyring),
+            unmark,
+            used.map(|it| Write::Network(it.into())),
+            admission.filter(|it| Some(it) != self.admission.as_ref()).map(Write::Admission),
+        ];
+        Save { writes: writes.into_iter().flatten().collect(), behind }
+    }
+
+    pub(super) fn record(&mut self, saved: &Saved) {
+        for write in &saved.done {
+            match write {
+                Write::Roster(roster) => self.roster = Some(roster.digest()),
+                Write::Keyring(kept) => self.kept = kept.clone(),
+                Write::Admission(admission) => self.admission = Some(admission.clone()),
+                Write::Network(_) | Write::MarkBehind(_) | Write::UnmarkBehind(_) => {}
+            }
+        }
+    }
+}

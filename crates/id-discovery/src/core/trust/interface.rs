@@ -1,0 +1,158 @@
+//! The inputs and outputs of [`Trust`](super::Trust).
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use id_proto::{
+    Network, NetworkTag, SecretChange, SyncRequest,
+    iroh_base::{EndpointAddr, PublicKey},
+    roster::{RosterChange, RosterInvitation, Summary, SyncResponse},
+};
+
+use super::{Exchange, Outcome, Save, Saved, Warning, links::RosterUpdate};
+use crate::core::{
+    Now, Role,
+    keyring::{ActiveNetworks, Refusal, Restrictions, Secrets, SigningKeys},
+    rotation::Follow,
+};
+
+/// The configured secrets of a network, and the keys that may change them.
+#[derive(Debug, Clone)]
+pub struct SecretSettings {
+    /// The network to join.
+    pub network: Network,
+    /// The networks of further accepted secrets.
+    pub accepted: Vec<Network>,
+    /// The operators that may change the secret, besides the operator key in the data directory.
+    pub operators: BTreeSet<PublicKey>,
+    /// The peers that invited the node. It trusts the operators that they name.
+    pub inviters: BTreeSet<PublicKey>,
+}
+
+impl SecretSettings {
+    /// Returns settings with a single secret and no further operator.
+    pub fn of(network: Network) -> Self {
+        let (operators, inviters) = (BTreeSet::new(), BTreeSet::new());
+        Self { network, accepted: Vec::new(), operators, inviters }
+    }
+
+    pub(super) fn wanted(&self) -> ActiveNetworks {
+        ActiveNetworks { used: self.network.clone(), accepted: self.accepted.clone() }
+    }
+}
+
+/// What a node starts with, besides its files.
+pub(crate) struct Setup {
+    pub(crate) keys: SigningKeys,
+    pub(crate) role: Role,
+    pub(crate) settings: SecretSettings,
+    /// Generates an unguessable secret.
+    pub(crate) fresh_secret: Box<dyn FnMut() -> String + Send + Sync>,
+}
+
+/// The time, and the state of the rest of the node.
+pub(crate) struct Surroundings<'a, P> {
+    pub(crate) now: Now,
+    pub(crate) peers: &'a P,
+    /// The topics that the node is in, including those of removed secrets.
+    pub(crate) joined: &'a [NetworkTag],
+    pub(crate) bootstrap: &'a [EndpointAddr],
+}
+
+/// A change that has to be signed or saved.
+#[derive(Debug)]
+pub(crate) enum Change {
+    Secrets(SecretChange),
+    Roster(RosterChange),
+    /// A caller, and its unverified join record.
+    Join(PublicKey, Vec<u8>),
+}
+
+/// The result of a change.
+pub(crate) type Reply = Result<(), Refusal>;
+
+/// A hint that a peer may have a newer keyring.
+#[derive(Debug)]
+pub(crate) enum KeyringHint {
+    /// The peer announces this version.
+    Has(PublicKey, u64),
+    /// A former member responds from a different network.
+    Elsewhere(EndpointAddr),
+    /// The peer has sent a notice with this summary.
+    Notice(PublicKey, Summary),
+    /// The neighbour has sent this update.
+    Update(PublicKey, RosterUpdate),
+}
+
+impl KeyringHint {
+    /// Returns the hint in a `Sync` request that was served with `response`, if it is a notice.
+    pub(crate) fn of_request(
+        caller: PublicKey,
+        request: &SyncRequest,
+        response: &SyncResponse,
+    ) -> Option<Self> {
+        let is_notice = request.buckets.is_none() && request.summary != response.summary;
+        is_notice.then_some(Self::Notice(caller, request.summary))
+    }
+}
+
+/// Something that has happened. `R` identifies an author that awaits a response.
+#[derive(Debug)]
+pub(crate) enum Input<R> {
+    /// The node has started. `remembered` are the peers of its previous run.
+    Start {
+        remembered: Vec<EndpointAddr>,
+        seed: u64,
+    },
+    /// The settings were reloaded.
+    Configure {
+        settings: Box<SecretSettings>,
+        remembered: Vec<EndpointAddr>,
+        reply: R,
+    },
+    /// The node is to use this invitation from now on, and to ask for this name.
+    Offer(Box<RosterInvitation>, Option<String>),
+    /// An operator or a joining node requests a change.
+    Change(Change, R),
+    Hint(KeyringHint),
+    /// An [`Output::Search`] has found these nodes.
+    Found(Vec<EndpointAddr>),
+    /// An [`Output::Request`] has ended.
+    Ended(Box<Outcome>),
+    /// An [`Output::Save`] has ended.
+    Saved(Saved),
+    /// A deadline has passed, or the peers have changed.
+    Tick,
+    /// The node stops. From now on, the machine only finishes its saves.
+    Stop,
+}
+
+/// Something to do. Each output must have taken effect before the next is performed. Saves,
+/// requests and searches only have to be started.
+#[derive(Debug)]
+pub(crate) enum Output<R> {
+    /// Serve requests from this state.
+    Publish(Arc<Secrets>),
+    /// Apply these revocations and reserved names.
+    Restrict(Box<Restrictions>),
+    /// Withdraw the passes with which callers finish their transfers after a change of the secret.
+    WithdrawPasses,
+    /// Report that the secrets have changed.
+    Switching {
+        version: u64,
+        network: NetworkTag,
+        n_accepted: usize,
+    },
+    /// Enter the topics of these secrets. The address is that of the `source`.
+    Follow(Follow, Option<EndpointAddr>),
+    /// Write these files. At most one save runs at a time.
+    Save(Save),
+    /// Send an update to a neighbour.
+    Update(PublicKey, RosterUpdate),
+    Request(Box<Exchange>),
+    /// Search the local network for the nodes of any private network.
+    Search,
+    /// Forget a gone peer, which is no longer a member.
+    Forget(PublicKey),
+    Respond(R, Reply),
+    Warn(Warning),
+}
