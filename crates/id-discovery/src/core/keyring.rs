@@ -21,7 +21,7 @@ use std::{collections::BTreeSet, time::Duration};
 use id_proto::{
     ErrorCode, Network, NetworkTag, SecretState, SignedKeyring,
     iroh_base::PublicKey,
-    roster::{Summary, Unfinished},
+    roster::{RosterChange, Summary, Unfinished},
 };
 
 use self::history::SecretHistory;
@@ -132,6 +132,9 @@ pub(crate) struct Secrets {
     revoking: Option<Roster>,
     /// Whether the last peer had a roster that this node did not accept.
     lacks_roster: bool,
+    /// The removals that this operator has to sign again, because it has replaced its damaged roster
+    /// by a copy that lacks them.
+    lost_removals: Vec<RosterChange>,
     keyring: Option<SignedKeyring>,
     /// The networks of the keyring's secrets.
     networks: Vec<(Network, SecretState)>,
@@ -188,6 +191,7 @@ impl Secrets {
             own_key: None,
             revoking: None,
             lacks_roster: false,
+            lost_removals: Vec::new(),
             roster,
             currency: Currency::default(),
             admission: admission.map(|it| it.of(&me)),

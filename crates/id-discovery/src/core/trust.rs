@@ -87,6 +87,8 @@ pub(crate) struct Trust<R> {
     applied: Applied,
     /// The restrictions that were last emitted.
     restrictions: Option<Restrictions>,
+    /// The topics of the last [`Output::Follow`], which the node may not have entered yet.
+    followed: Vec<NetworkTag>,
     /// The secrets that the node announces as unsaved.
     unsaved: BTreeSet<NetworkTag>,
     switch: Option<PendingSwitch<R>>,
@@ -148,7 +150,7 @@ impl<R> Trust<R> {
     /// it gets [`Input::Start`].
     pub(crate) fn new(setup: Setup, files: Files) -> Self {
         let Setup { keys, role, settings, fresh_secret } = setup;
-        let kept = files.kept.clone();
+        let (kept, saved_network) = (files.kept.clone(), files.used.as_ref().map(Network::tag));
         let secrets = files.resume(keys.identity.public(), &settings);
         // Operators that were saved for another network are not trusted in this one. The file that
         // lists them is kept, in case the new settings are a mistake.
@@ -165,6 +167,7 @@ impl<R> Trust<R> {
             syncer: Syncer::new(Vec::new(), 0, Duration::ZERO),
             warnings: Warnings::default(),
             restrictions: None,
+            followed: Vec::new(),
             unsaved: BTreeSet::new(),
             switch: None,
             reviewed_at: Duration::ZERO,
@@ -173,6 +176,10 @@ impl<R> Trust<R> {
             outputs: VecDeque::new(),
         };
         trust.trust_operators();
+        // A crash can leave the file `network` with an earlier secret than the keyring.
+        if trust.secrets.keyring().is_some() && saved_network != Some(trust.applied.wanted[0]) {
+            trust.saves.request();
+        }
         trust
     }
 
@@ -403,7 +410,7 @@ impl<R> Trust<R> {
         let before = std::mem::replace(&mut self.applied, Applied::of(&self.secrets));
         self.publish();
 
-        let restrictions = self.secrets.restrictions(at.joined, now);
+        let restrictions = self.secrets.restrictions(&[at.joined, &self.followed].concat(), now);
         if self.restrictions.as_ref() != Some(&restrictions) {
             self.restrictions = Some(restrictions.clone());
             self.outputs.push_back(Output::Restrict(restrictions.into()));
@@ -484,6 +491,7 @@ impl<R> Trust<R> {
         let source = source.filter(|it| !self.syncer.has_updates_of(&it.id));
         let id = source.as_ref().map(|it| it.id);
         let follow = Follow { is_news, source: id, ..self.secrets.to_follow() };
+        self.followed = follow.wanted.iter().map(Network::tag).collect();
         self.unsaved.clone_from(&follow.unsaved);
         self.outputs.push_back(Output::Follow(follow, source));
     }

@@ -11,7 +11,7 @@ use id_proto::{
     Keyring, SecretState, SignedKeyring,
     iroh_base::PublicKey,
     limits::MAX_SYNC_KEYRINGS,
-    roster::{RosterId, SignedRecord, SyncResponse},
+    roster::{RosterChange, RosterId, SignedRecord, SyncResponse},
 };
 
 use super::Secrets;
@@ -56,7 +56,10 @@ impl Secrets {
         if let Some(theirs) = keyrings.first().filter(|it| self.yields_to(it, &operators)) {
             self.set(theirs.clone());
         }
-        self.merge_keyrings(keyrings);
+        // The sender's keyrings lack those removals too.
+        if self.lost_removals.is_empty() {
+            self.merge_keyrings(keyrings);
+        }
         self.review_revocation(Vec::new(), now);
         self.lacks_roster = self.roster.is_none() && summary.roster.is_some();
         (self.summary(), self.revoking.is_some()) != before
@@ -114,8 +117,36 @@ impl Secrets {
                 && origin.topic == self.configured.used.topic()
                 && (is_known || keyring.is_some_and(descends))
         };
-        self.roster = Roster::new(id, records, now).filter(is_acceptable);
-        self.is_unsaved |= self.roster.is_some();
+        let Some(roster) = Roster::new(id, records, now).filter(is_acceptable) else { return };
+        // A stale copy of a lost roster would undo the removals that this node has saved. The node
+        // waits for a better copy. An operator signs them again instead, since no other node may
+        // have received them.
+        let missed = self.removals_missed_by(&roster, keyring);
+        if missed.is_empty() || roster.operators().contains(&self.me) {
+            (self.roster, self.lost_removals, self.is_unsaved) = (Some(roster), missed, true);
+        }
+    }
+
+    /// Returns the removals in this node's keyring that a peer's copy of its lost roster lacks.
+    /// `theirs` is the peer's keyring.
+    fn removals_missed_by(
+        &self,
+        roster: &Roster,
+        theirs: Option<&SignedKeyring>,
+    ) -> Vec<RosterChange> {
+        let Some(own) = self.keyring.as_ref().filter(|_| self.has_lost_roster()) else {
+            return Vec::new();
+        };
+        // The signer of a later keyring knew these removals, and has found them void.
+        let is_later = |it: &SignedKeyring| {
+            it.version > own.version
+                && roster.may_sign(&it.operator)
+                && own.used().is_some_and(|secret| has(it, secret))
+        };
+        match theirs.is_some_and(is_later) {
+            true => Vec::new(),
+            false => roster.removals_missed_from(own),
+        }
     }
 
     /// Returns whether this node should replace a keyring that it has signed by the peer's keyring,

@@ -197,6 +197,11 @@ impl Secrets {
         self.is_unsaved |= self.save_at.take_if(|at| now.as_secs() >= *at).is_some();
         self.update_admission();
         if let Some(roster) = &mut self.roster {
+            for change in std::mem::take(&mut self.lost_removals) {
+                // Only the removal of this node itself can be refused.
+                let _ =
+                    roster.apply_as(Currency::MayBeStale, &change, &keys.identity, now.as_secs());
+            }
             self.is_unsaved |= roster.expire(now.as_secs());
             if self.currency == Currency::Current {
                 self.is_unsaved |= roster.finish_closing(&keys.identity, now.as_secs());

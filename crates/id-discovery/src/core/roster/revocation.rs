@@ -1,13 +1,15 @@
-//! The records that prove a node's revocation to the node itself.
+//! Revocations as evidence: the records that prove one to the revoked node, and the keyring that
+//! shows which ones a roster lacks.
 
 use std::collections::BTreeSet;
 
 use id_proto::{
+    Keyring,
     iroh_base::PublicKey,
-    roster::{RecordAction, SignedRecord},
+    roster::{RecordAction, RosterChange, SignedRecord},
 };
 
-use super::Roster;
+use super::{Roster, state::marker};
 
 impl Roster {
     /// Returns a revocation of `node` that counts.
@@ -33,6 +35,32 @@ impl Roster {
             next += 1;
         }
         Some(proof)
+    }
+
+    /// Returns the changes that repeat the removals which `keyring` lists, and of which this roster
+    /// has no record. A void record counts as one.
+    pub(crate) fn removals_missed_from(&self, keyring: &Keyring) -> Vec<RosterChange> {
+        let (state, origin) = (&self.0.state, self.origin());
+        let signer =
+            if keyring.operator == origin.signer { &origin.founder } else { &keyring.operator };
+        let is_known = |key: &&PublicKey| {
+            self.revoked().contains(*key) || state.contested.contains(key.as_bytes())
+        };
+        let missed = keyring.excluded.difference(self.exclusions()).filter(|it| !is_known(it));
+        let mut keys: BTreeSet<_> = missed.copied().collect();
+        if keys.is_empty() || state.authority.is_removed(signer) {
+            return Vec::new();
+        }
+        let demoted = state.authority.ranks.keys().filter(|it| keys.remove(&marker([*it])));
+        let demoted = demoted.filter(|it| !state.authority.is_removed(it));
+        let mut changes: Vec<_> = demoted.copied().map(RosterChange::RemoveOperator).collect();
+        if !keys.is_empty() {
+            changes.push(RosterChange::Revoke {
+                keys: keys.into_iter().collect(),
+                with_members: false,
+            });
+        }
+        changes
     }
 
     /// Returns this roster with `records`, which are signed for it, if `node` is then revoked.

@@ -441,7 +441,7 @@ pub(super) fn overlap(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
 }
 
 /// Returns a key that stands for `keys` in a list of exclusions.
-fn marker<'a>(keys: impl IntoIterator<Item = &'a PublicKey>) -> PublicKey {
+pub(super) fn marker<'a>(keys: impl IntoIterator<Item = &'a PublicKey>) -> PublicKey {
     let bytes: Vec<u8> = keys.into_iter().flat_map(|key| *key.as_bytes()).collect();
     SecretKey::from_bytes(&blake3::derive_key("id 2026-12-25 roster exclusion", &bytes)).public()
 }

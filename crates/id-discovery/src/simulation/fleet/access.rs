@@ -335,6 +335,9 @@ impl History {
             "keyring" => disk.damage_keyring(),
             _ => disk.admission = None,
         }
+        if file == "roster" {
+            self.fleet.observer.on_lost_roster(&self.fleet.world, at);
+        }
         self.boot(at);
     }
 

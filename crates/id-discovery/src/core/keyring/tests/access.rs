@@ -121,3 +121,68 @@ fn damaged_keyring_does_not_revive_a_configured_secret() {
         }
     }
 }
+
+/// Returns `node` after a restart that has found its roster damaged.
+fn without_roster(node: &Secrets) -> Secrets {
+    let (keyring, history, admission) =
+        (node.keyring.clone(), node.history.clone(), node.admission.clone());
+    let persisted = PersistedSecrets { keyring, history, admission, ..Default::default() };
+    Secrets::new(node.me, node.wanted(), node.trusted.clone(), persisted)
+}
+
+/// Returns a founder, and its members 2 and 3.
+fn office() -> [Secrets; 3] {
+    let [founder, mut second, mut third] = [founder(), node(2, "old"), node(3, "old")];
+    for member in [&mut second, &mut third] {
+        assert!(pull_at(member, &founder, NOW));
+        member.update_admission();
+    }
+    [founder, second, third]
+}
+
+#[test]
+fn damaged_roster_is_not_replaced_by_one_that_lacks_a_revocation() {
+    let [mut founder, mut member, stale] = office();
+    revoke(&mut founder, 9, Currency::Current);
+    assert!(pull_at(&mut member, &founder, NOW));
+    let mut member = without_roster(&member);
+    assert!(!pull_at(&mut member, &stale, NOW));
+    assert!(member.is_revoked(&id(9)) && member.keyring == founder.keyring);
+    revoke(&mut founder, 10, Currency::Current);
+    assert!(pull_at(&mut member, &founder, NOW));
+    assert_eq!(member.summary(), founder.summary());
+}
+
+#[test]
+fn operator_with_a_damaged_roster_repeats_the_removals_that_only_it_knew() {
+    let [mut founder, mut member, _] = office();
+    let change = |founder: &mut Secrets, change| {
+        founder.change_roster(&change, &keys(1, 100), format!("{change:?}"), UNIX).unwrap();
+    };
+    change(&mut founder, RosterChange::AddOperator(id(2)));
+    assert!(pull_at(&mut member, &founder, NOW));
+    change(&mut founder, RosterChange::RemoveOperator(id(2)));
+    revoke(&mut founder, 3, Currency::Current);
+    let (keyring, mut founder) = (founder.keyring.clone(), without_roster(&founder));
+    assert!(pull_at(&mut founder, &member, NOW));
+    founder.settle(&keys(1, 100), || "unused".to_owned(), UNIX);
+    assert!(pull_at(&mut member, &founder, NOW));
+    for node in [&founder, &member] {
+        let roster = node.roster().unwrap();
+        assert_eq!((roster.operators(), roster.revoked()), (&[id(1)][..], &[id(3)].into()));
+        assert_eq!(node.keyring, keyring);
+    }
+}
+
+#[test]
+fn member_without_its_keyring_serves_only_members_after_a_revocation() {
+    for (has_revoked, me, is_confined) in [(true, 2, true), (false, 2, false), (true, 8, false)] {
+        let mut founder = founder();
+        has_revoked.then(|| revoke(&mut founder, 3, Currency::Current));
+        let persisted = PersistedSecrets { roster: founder.roster.clone(), ..Default::default() };
+        let mut node = Secrets::new(id(me), founder.wanted(), BTreeSet::new(), persisted);
+        assert_eq!(!node.restrictions(&[], NOW).confined.is_empty(), is_confined);
+        pull_at(&mut node, &founder, NOW);
+        assert_eq!(node.restrictions(&[], NOW).confined, BTreeSet::new());
+    }
+}

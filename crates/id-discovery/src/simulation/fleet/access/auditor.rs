@@ -88,6 +88,16 @@ impl Auditor {
         self.model.orders.iter().filter(is_named).copied().collect()
     }
 
+    /// Of a machine's saved orders, only those that its keyring lists outlast a damaged roster.
+    pub(super) fn on_lost_roster(&mut self, world: &World, at: usize) {
+        let keyring = world.machines[at].disk.as_ref().and_then(|it| it.kept.keyring.as_ref());
+        let is_lost = |it: &&Order| !keyring.unwrap().excluded.contains(&self.key_of(world, **it));
+        for order in self.model.saved[at].iter().filter(is_lost).copied().collect::<Vec<_>>() {
+            self.model.saved[at].remove(&order);
+            *self.coverage.limits.entry(Limit::NoKeyringYet).or_default() += 1;
+        }
+    }
+
     fn key_of(&self, world: &World, order: Order) -> PublicKey {
         match order {
             Order::Machine(at) => world.id(at),
@@ -149,6 +159,9 @@ impl Auditor {
         self.model.is_founding(host)
             && self.model.verdict(host) == Verdict::Entitled
             && secrets.keyring().is_some()
+            // A damaged roster is replaced only by one that has its revocations.
+            && (world.secrets(machine).unwrap().roster().is_some()
+                || self.model.saved[machine].is_subset(&self.model.saved[host]))
             && !secrets.unfinished().contains(&Unfinished::Behind)
             && self.model.invitations_of(machine).last().is_none_or(has_invitation)
     }

@@ -42,6 +42,9 @@ pub(super) enum Limit {
     WrongClock,
     /// Its own disk, or that of the only node that knew its join, lost the join.
     LostJoin,
+    /// A node has lost its roster before a keyring listed a revocation, or before an operator that
+    /// was offline had closed an invitation.
+    NoKeyringYet,
 }
 
 #[derive(Debug)]
