@@ -14,11 +14,11 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 use id_proto::{
     SecretChange,
     iroh_base::SecretKey,
-    roster::{RosterChange, RosterInvitation},
+    roster::{RosterChange, RosterInvitation, Unfinished},
 };
 use rand::{
     RngExt,
-    seq::{IndexedRandom, IteratorRandom},
+    seq::{IndexedRandom, IteratorRandom, SliceRandom},
 };
 
 use self::{
@@ -26,7 +26,10 @@ use self::{
     model::{Invitation, LEASE, Limit, Model, Order, Verdict},
 };
 use super::{Answer, Fleet, START, seeds_by_hand};
-use crate::{core::trust::Change, simulation::stand_ins::Disk};
+use crate::{
+    core::{keyring::Secrets, trust::Change},
+    simulation::stand_ins::Disk,
+};
 
 const HUB: usize = 0;
 const LAPTOP: usize = 1;
@@ -45,7 +48,7 @@ struct History {
     backup: Option<(Disk, BTreeSet<Order>)>,
     /// The kinds of steps that this history omits, one bit for each. Leaving out some faults lets
     /// the others combine more often.
-    omitted: u32,
+    omitted: u64,
 }
 
 impl History {
@@ -54,7 +57,7 @@ impl History {
         let (keys, coverage) = Default::default();
         let mut fleet = Fleet::new(seed, N_MACHINES, Auditor { model, keys, coverage });
         fleet.has_mdns = fleet.rng.random();
-        let omitted = fleet.rng.random::<u32>() & fleet.rng.random::<u32>();
+        let omitted = fleet.rng.random::<u64>() & fleet.rng.random::<u64>();
         fleet.found(N_FOUNDING, N_OPERATORS);
         let first = fleet.machines[SERVER].configured.clone();
         fleet.machines.iter_mut().for_each(|it| it.configured = None);
@@ -100,7 +103,24 @@ impl History {
     fn rest(&mut self) {
         self.fleet.machines.iter_mut().for_each(|it| it.crash_after = None);
         self.wait(ADMISSION_SECS);
+        if (0..N_OPERATORS).filter(|by| self.repeat_lost_revocations(*by)).count() > 0 {
+            self.wait(ADMISSION_SECS);
+        }
         self.fleet.observer.check_members(&self.fleet.world);
+    }
+
+    /// Follows the advice to an operator that has restarted without a revocation that it could not
+    /// save, and serves no peer. Returns whether there was such advice.
+    fn repeat_lost_revocations(&mut self, by: usize) -> bool {
+        let is_behind = |it: &Secrets| it.unfinished().contains(&Unfinished::Behind);
+        if self.fleet.machines[by].is_full || !self.fleet.secrets(by).is_some_and(is_behind) {
+            return false;
+        }
+        let Model { orders, saved, .. } = &self.fleet.observer.model;
+        for order in orders - &saved[by] {
+            self.revoke(by, &[order]);
+        }
+        true
     }
 
     fn choose(&mut self, is_fit: impl Fn(&Self, usize) -> bool) -> Option<usize> {
@@ -371,8 +391,51 @@ impl History {
         self.wait(25);
     }
 
+    /// Switches most machines off for longer than a lease, and then all of them on, in any order.
+    fn take_holiday(&mut self) {
+        let mut all: Vec<_> =
+            (0..N_MACHINES).filter(|it| self.fleet.machines[*it].disk.is_some()).collect();
+        for at in all.clone() {
+            if self.fleet.is_running(at) && self.fleet.rng.random_ratio(4, 5) {
+                self.power(at);
+            }
+        }
+        self.wait_days(5);
+        all.shuffle(&mut self.fleet.rng);
+        for at in all {
+            if !self.fleet.is_running(at) {
+                self.power(at);
+                let secs = self.fleet.rng.random_range(0..3);
+                self.wait(secs);
+            }
+        }
+    }
+
+    /// Switches an ephemeral member off, and revokes its invitation.
+    fn retire_ephemeral(&mut self) {
+        let Some(at) = self.choose(|it, at| !it.fleet.observer.model.is_permanent(at)) else {
+            return;
+        };
+        if self.fleet.is_running(at) {
+            self.power(at);
+        }
+        let (by, invitation) = (self.operator(), *self.model().invitations_of(at).last().unwrap());
+        self.revoke(by, &[Order::Invitation(invitation)]);
+    }
+
+    /// The laptop is off for longer than a lease, and revokes a machine as soon as it has started.
+    fn revoke_after_an_absence(&mut self) {
+        if self.fleet.is_running(LAPTOP) {
+            self.power(LAPTOP);
+        }
+        self.wait_days(5);
+        self.power(LAPTOP);
+        let target = self.fleet.rng.random_range(SERVER + 1..N_FOUNDING);
+        self.revoke(LAPTOP, &[Order::Machine(target)]);
+    }
+
     fn step(&mut self) {
-        let kind = self.fleet.rng.random_range(0..32);
+        let kind = self.fleet.rng.random_range(0..38);
         let any = self.choose(|_, _| true).unwrap();
         match kind {
             _ if self.omitted & 1 << kind != 0 => return,
@@ -419,6 +482,13 @@ impl History {
             29 => {
                 self.fleet.note(format_args!("{any} lags"));
                 self.fleet.machines[any].lag = Duration::from_secs(4);
+            }
+            32 | 33 => self.take_holiday(),
+            34 | 35 => self.retire_ephemeral(),
+            36 => self.revoke_after_an_absence(),
+            37 => {
+                self.revoke_machine();
+                self.damage();
             }
             _ => {
                 // The crash is to fall into the next step.

@@ -15,7 +15,7 @@ use super::{
     model::{Facts, LEASE, Limit, Model, Order, Verdict},
 };
 use crate::{
-    core::roster::Roster,
+    core::{keyring::Secrets, roster::Roster},
     simulation::fleet::{Observer, World},
 };
 
@@ -126,7 +126,12 @@ impl Auditor {
     pub(super) fn check_members(&mut self, world: &World) {
         let is_sound = |at: &usize| {
             let machine = &world.machines[*at];
-            machine.clock_error == 0 && !machine.is_full && world.is_running(*at)
+            // A node that has lost a revocation with a full disk waits until it has that again.
+            let is_waiting =
+                |it: &Secrets| it.unfinished().contains(&Unfinished::Behind) && *at >= N_OPERATORS;
+            machine.clock_error == 0
+                && !machine.is_full
+                && world.secrets(*at).is_some_and(|it| !is_waiting(it))
         };
         let sound: Vec<_> = (0..world.machines.len()).filter(is_sound).collect();
         for at in sound.iter().copied() {
