@@ -265,6 +265,7 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "comeback-advice",              3,  NONE,          &comebacks::advice,                 "the operator follows the advice of `members` about a former member: it stays out"),
     s(Ci,      "comeback-keyring",             3,  NONE,          &|it| comebacks::damaged_keyring(it, Roster), "a keyring is zeroed after a revocation, and the flags have the old secret: it is refused"),
     s(Ci,      "comeback-keyring-shared",      3,  NONE,          &|it| comebacks::damaged_keyring(it, SharedSecret), "the same without a roster"),
+    s(Ci,      "comeback-roster",              3,  NONE,          &comebacks::damaged_roster,         "the only operator's roster is zeroed before its revocation has spread: the revocation stands"),
     s(Ci,      "comeback-stand-in",            4,  within(100),   &comebacks::stand_in,               "a server's restored stand-in loses power: the server is listed again"),
     s(Ci,      "comeback-operator-clock",      4,  NONE,          &comebacks::operator_clock,         "the only operator revokes while its clock is years ahead: a valid invitation stays open"),
     s(Ci,      "age-container",                2,  NONE,          &age::container,                    "`join` as process 1, with a long paste, a long name, and a directory in place of its file"),

@@ -99,6 +99,21 @@ pub(super) fn damaged_keyring(world: &mut World, kind: Kind) -> Result<Finding> 
     Ok(Finding::count(0))
 }
 
+/// The only operator revokes while the others are off, and then loses its roster. It gets a copy
+/// that lacks the revocation.
+pub(super) fn damaged_roster(world: &mut World) -> Result<Finding> {
+    office(world, 3)?;
+    world.stop(&[SERVER, GUEST])?;
+    world.expect(HUB, &["revoke", "n03"], 0)?;
+    world.kill(&[HUB]);
+    zero(world, HUB, &["roster"])?;
+    world.start_together(&[SERVER, GUEST], &[])?;
+    world.start(HUB, &[])?;
+    await_standing(world, GUEST, "revoked")?;
+    await_one_network(world, &[HUB, SERVER], &[GUEST])?;
+    Ok(Finding::count(0))
+}
+
 /// A server is cut off, and its backup runs on a spare, which loses power. Measures how long the
 /// server takes to be listed again.
 pub(super) fn stand_in(world: &mut World) -> Result<Finding> {
