@@ -51,7 +51,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [lab, hostile, compat, own-lock-1, own-lock-2,
-          sweeps, overloads, handovers, thousand, histories-1, histories-2, store,
+          sweeps, access, overloads, handovers, thousand, histories-1, histories-2, store,
           fuzz, features, targets, examples,
           archive, debian, libraries, source, advisories]
     runs-on: ubuntu-24.04

@@ -8,9 +8,9 @@ use id_testbed::project::{Project, in_dir, line, pass};
 
 /// The parts of the release tier. Each should take at most an hour on two cores, with its builds.
 #[rustfmt::skip]
-const PARTS: [&str; 20] = [
+const PARTS: [&str; 21] = [
     "lab", "hostile", "compat", "own-lock-1", "own-lock-2",
-    "sweeps", "overloads", "handovers", "thousand", "histories-1", "histories-2", "store",
+    "sweeps", "access", "overloads", "handovers", "thousand", "histories-1", "histories-2", "store",
     "fuzz", "features", "targets", "examples",
     "archive", "debian", "libraries", "source",
 ];
@@ -100,7 +100,7 @@ impl Test {
 /// Returns the command that runs a part of the release tier.
 fn part(project: &Project, name: &str) -> Command {
     let mut cargo = project.cargo(["nextest", "run", "--run-ignored", "only"]);
-    if let "sweeps" | "overloads" | "handovers" | "thousand" = name {
+    if let "sweeps" | "access" | "overloads" | "handovers" | "thousand" = name {
         cargo.args(SIMULATOR).args(["--cargo-profile=simulation", "--profile", name]);
     } else if name == "store" {
         cargo.args(["--workspace", "--all-features", "--locked", "--test", "process"]);

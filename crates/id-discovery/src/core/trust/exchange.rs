@@ -113,3 +113,58 @@ impl Exchange {
         Outcome { job: self.job, result, is_legacy: self.is_legacy }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use id_proto::roster::{RosterId, RosterInvitation};
+
+    use super::*;
+    use crate::core::{
+        keyring::{ActiveNetworks, Admission, PersistedSecrets},
+        trust::schedule::Schedule,
+    };
+
+    /// Returns the calls of a node without a roster, whose peer responds with `errors` in turn.
+    fn calls(has_invitation: bool, errors: &[FailKind]) -> (Vec<&'static str>, bool) {
+        let (key, roster) = (SecretKey::from_bytes(&[1; 32]), RosterId([2; 32]));
+        let mut admission =
+            Admission { roster, topic: "office".into(), lease: None, offered: None };
+        admission.offer(
+            &RosterInvitation { roster, key: key.clone(), peers: Vec::new() },
+            &key,
+            None,
+        );
+        let admission = has_invitation.then_some(admission);
+        let [used, accepted] = ["new", "old"].map(|it| Network::derive("office", it).unwrap());
+        let configured = ActiveNetworks { used, accepted: vec![accepted] };
+        let persisted = PersistedSecrets { admission, ..Default::default() };
+        let secrets = Secrets::new(key.public(), configured, Default::default(), persisted);
+        let mut schedule = Schedule::default();
+        schedule.poll(crate::testing::id(3).into());
+        let job = schedule.take_job(|| secrets.summary(), Default::default()).unwrap();
+        let mut exchange = Exchange::new(job, &secrets, &key, 0);
+        let first = exchange.begin();
+        let next = |kind: &_| exchange.resume(Err(AskError::new(*kind, ""))).continue_value();
+        let name = |call| match call {
+            Call::Join(_) => "join",
+            Call::Sync(..) => "sync",
+            Call::Keyring(..) => "keyring",
+        };
+        let names = [first].into_iter().chain(errors.iter().map_while(next)).map(name).collect();
+        (names, exchange.is_legacy)
+    }
+
+    #[test]
+    fn node_off_the_roster_applies_first_and_once() {
+        assert_eq!(calls(true, &[FailKind::NotMember; 3]), (vec!["join", "sync"], false));
+        assert_eq!(calls(false, &[FailKind::NotMember; 3]), (vec!["sync"], false));
+    }
+
+    #[test]
+    fn earlier_release_is_asked_for_its_keyring_with_each_secret() {
+        use FailKind::{Busy, NotMember, Unsupported};
+        let all = (vec!["sync", "keyring", "keyring"], true);
+        assert_eq!(calls(false, &[Unsupported, NotMember, NotMember]), all);
+        assert_eq!(calls(false, &[Unsupported, Busy, NotMember]), (vec!["sync", "keyring"], true));
+    }
+}

@@ -205,7 +205,7 @@ impl History {
         }
         self.model().joined(new, at);
         if !is_sponsor_entitled {
-            self.model().excuse(new, Limit::LostJoin);
+            self.model().excuse(new, Limit::BarredSponsor);
         }
         self.observe();
     }

@@ -40,8 +40,8 @@ pub(super) enum Limit {
     CutOff,
     /// A wrong clock showed its lease or its invitation as running.
     WrongClock,
-    /// Its own disk, or that of the only node that knew its join, lost the join.
-    LostJoin,
+    /// It joined at a member that was being revoked, or whose lease had ended.
+    BarredSponsor,
     /// A node has lost its roster before a keyring listed a revocation, or before an operator that
     /// was offline had closed an invitation.
     NoKeyringYet,
