@@ -137,8 +137,14 @@ impl World {
                 those(&|id| it.excluded.contains(id))
             )
         });
+        let topics = self.machines[at].process.iter().flat_map(|it| &it.topics).map(|topic| {
+            let admitted: Vec<_> =
+                (0..self.machines.len()).filter(|it| topic.admits(*it)).collect();
+            (topic.network.invitation().secret, admitted)
+        });
+        let topics: Vec<_> = topics.collect();
         format!(
-            "{at}: side {}, hears {:?}, records {}, lists {listed:?}, revoked {:?}, {:?}, {}",
+            "{at}: side {}, is in {topics:?}, hears {:?}, records {}, lists {listed:?}, revoked {:?}, {:?}, {}",
             self.machines[at].side,
             self.present(at),
             secrets.summary().records[0],

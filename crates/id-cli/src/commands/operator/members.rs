@@ -393,7 +393,7 @@ fn explain(work: Unfinished) -> &'static str {
         }
         Unfinished::Behind => {
             "this machine's node lost a revocation that it could not save, and serves no peer until \
-             it reaches a member, or the revocation is repeated"
+             it reaches a member that has it, or the revocation is repeated"
         }
         Unfinished::CompromisedSecret => {
             "a revoked machine knows a secret that is still accepted; a node that may change the secret replaces it"

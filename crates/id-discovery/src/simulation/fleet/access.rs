@@ -46,6 +46,8 @@ struct History {
     /// The invitations that a machine has tried. Single-use ones are not tried again.
     tried: BTreeSet<usize>,
     backup: Option<(Disk, BTreeSet<Order>)>,
+    /// The orders of each operator whose last command was not confirmed.
+    unconfirmed: [BTreeSet<Order>; N_OPERATORS],
     /// The kinds of steps that this history omits, one bit for each. Leaving out some faults lets
     /// the others combine more often.
     omitted: u64,
@@ -62,8 +64,8 @@ impl History {
         let first = fleet.machines[SERVER].configured.clone();
         fleet.machines.iter_mut().for_each(|it| it.configured = None);
         fleet.machines[SERVER].configured = first;
-        let mut history =
-            Self { fleet, invitations: Vec::new(), tried: BTreeSet::new(), backup: None, omitted };
+        let (invitations, tried, backup, unconfirmed) = Default::default();
+        let mut history = Self { fleet, invitations, tried, backup, unconfirmed, omitted };
         history.invite(HUB, true);
         history.wait(5);
         (0..history.fleet.rng.random_range(1..4)).for_each(|_| history.join());
@@ -117,7 +119,7 @@ impl History {
             return false;
         }
         let Model { orders, saved, .. } = &self.fleet.observer.model;
-        for order in orders - &saved[by] {
+        for order in &(orders - &saved[by]) | &self.unconfirmed[by] {
             self.revoke(by, &[order]);
         }
         true
@@ -231,9 +233,15 @@ impl History {
         self.observe();
         let change = RosterChange::Revoke { keys, with_members: false };
         match self.fleet.command(by, Change::Roster(change)) {
-            Answer::Confirmed => self.model().saved[by].extend(orders),
+            Answer::Confirmed => {
+                self.unconfirmed[by].retain(|it| !orders.contains(it));
+                self.model().saved[by].extend(orders);
+            }
             Answer::Refused(why) => self.fleet.fail(format_args!("{by} cannot revoke: {why}")),
-            Answer::Unsaved | Answer::None => self.fleet.note("that is not confirmed"),
+            Answer::Unsaved | Answer::None => {
+                self.unconfirmed[by].extend(orders);
+                self.fleet.note("that is not confirmed");
+            }
         }
         if self.fleet.rng.random_ratio(1, 8) && self.fleet.is_running(by) {
             self.fleet.note(format_args!("{by} loses power, and starts again"));

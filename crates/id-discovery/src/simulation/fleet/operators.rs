@@ -8,6 +8,7 @@ mod checks;
 
 use std::collections::BTreeSet;
 
+use id_harness::known_faults::KnownFaults;
 use id_proto::{Exclusion, SecretChange, iroh_base::SecretKey, roster::RosterChange};
 use rand::{RngExt, seq::IteratorRandom};
 
@@ -101,7 +102,10 @@ impl History {
             0..3 => world.partition(),
             3 => world.machines.iter_mut().for_each(|it| it.side = 0),
             4 | 5 => world.toggle_power(any),
-            6 => world.machines[any].is_full ^= true,
+            6 => {
+                world.note(format_args!("the disk of {any} fills or empties"));
+                world.machines[any].is_full ^= true;
+            }
             7 => self.restore(any),
             8..12 => self.revoke(operator, any),
             12..15 => {
@@ -220,12 +224,13 @@ struct Coverage {
 }
 
 fn run(seeds: std::ops::Range<u64>) {
-    let mut coverage = Coverage::default();
+    let (known, mut coverage) = (KnownFaults::of("operators"), Coverage::default());
     for seed in seeds {
         let mut history = History::new(seed);
         (0..history.world.rng.random_range(6..20)).for_each(|_| history.step());
         let History { mut world, mut ledger } = history;
-        checks::heal_and_check(&mut world, &mut ledger);
+        let result = checks::heal_and_check(&mut world, &mut ledger);
+        known.judge(seed, result).unwrap_or_else(|what| world.fail(what));
         let roster = (0..2).find_map(|at| world.secrets(at)?.roster());
         coverage.revocations += ledger.acknowledged.len();
         coverage.operators_removed +=

@@ -63,7 +63,9 @@ struct Subject {
     met_at: u64,
     /// Whether its lease has certainly ended while it was off.
     has_lapsed: bool,
-    /// The machines that may hold the lease that it has signed for itself since.
+    /// When it first ran again since, and so could sign itself a new lease.
+    returned_at: Option<u64>,
+    /// The machines that may hold that lease.
     carriers: BTreeSet<usize>,
     doubt: Option<Limit>,
 }
@@ -154,11 +156,12 @@ impl Model {
         if !subject.has_lapsed {
             return Verdict::Entitled;
         }
-        // Each of its invitations has expired, or else was revoked.
+        // Each of its invitations expired before it returned, or else was revoked.
+        let since = subject.returned_at.unwrap_or(u64::MAX).min(self.now - LEASE);
         let unexpired = subject
             .invitations
             .iter()
-            .filter(|it| self.now <= self.invitations[**it].expires + LEASE + MARGIN);
+            .filter(|it| since <= self.invitations[**it].expires + MARGIN);
         let orders: Vec<_> = unexpired.map(|it| Order::Invitation(*it)).collect();
         match orders.len() <= 2 && orders.iter().all(|it| self.orders.contains(it)) {
             true => Verdict::Barred(orders.first().copied(), orders.get(1).copied()),
@@ -239,8 +242,10 @@ impl Model {
         if facts[machine].side.is_none() {
             subject.has_lapsed |= absence > LEASE + MARGIN;
         } else if subject.has_lapsed && may_return {
-            (subject.has_lapsed, subject.met_at) = (false, 0);
+            (subject.has_lapsed, subject.met_at, subject.returned_at) = (false, 0, None);
             subject.carriers.clear();
+        } else if subject.has_lapsed {
+            subject.returned_at.get_or_insert(now);
         }
         subject.ran_at = if is_running { now } else { subject.ran_at };
         subject.met_at = if has_met { now } else { subject.met_at };

@@ -119,8 +119,11 @@ fn check_access(world: &World, watcher: &Watcher, at: usize) {
     );
 }
 
-/// Ends all faults, and checks the state that the members converge on.
-pub(super) fn heal_and_check(world: &mut Fleet<Watcher>, ledger: &mut Ledger) {
+/// Ends all faults, and checks the state that the members converge on. Fails if they do not.
+pub(super) fn heal_and_check(
+    world: &mut Fleet<Watcher>,
+    ledger: &mut Ledger,
+) -> Result<(), String> {
     for at in 0..N_MACHINES {
         (world.machines[at].side, world.machines[at].is_full) = (0, false);
         if world.secrets(at).is_none() {
@@ -136,8 +139,7 @@ pub(super) fn heal_and_check(world: &mut Fleet<Watcher>, ledger: &mut Ledger) {
             break;
         }
     }
-    let seed = world.seed;
-    let Some(members) = members else { panic!("seed {seed}: no convergence\n{}", world.report()) };
+    let (seed, members) = (world.seed, members.ok_or("no convergence")?);
     for at in members.iter().copied() {
         let summary = world.secrets(at).unwrap().summary();
         world.toggle_power(at);
@@ -183,6 +185,7 @@ pub(super) fn heal_and_check(world: &mut Fleet<Watcher>, ledger: &mut Ledger) {
     let is_revived = held.iter().any(|it| !it.removed.is_disjoint(&secrets));
     assert!(!is_revived, "seed {seed}: a removed secret is in use again");
     check_invitations(world, last, ledger);
+    Ok(())
 }
 
 /// Returns whether every member's record of the machine was lost with restored backups.
@@ -247,6 +250,10 @@ fn converged(world: &Fleet<Watcher>) -> Option<Vec<usize>> {
         let members: Vec<_> =
             (0..N_MACHINES).filter(|at| world.secrets(*at).is_some()).filter(is_member).collect();
         let is_signed = secrets.keyring().is_none_or(|it| secrets.trusts(&it.operator));
+        // A machine that was told of its revocation stays out, even if a restore has lost that.
+        let is_out = |at: &usize| {
+            world.observer.n_restores > 0 && world.secrets(*at).unwrap().revoking_roster().is_some()
+        };
         // Without a roster, an untrusted machine may keep a secret of its own beside the shared one.
         let agrees = |at: &usize| {
             let own = world.secrets(*at).unwrap();
@@ -255,11 +262,12 @@ fn converged(world: &Fleet<Watcher>) -> Option<Vec<usize>> {
                 && own.keyring().is_some_and(|it| !secrets.trusts(&it.operator));
             let present = world.present(*at);
             (is_own || (own.summary() == secrets.summary() && own.unfinished().is_empty()))
-                && members.iter().all(|it| it == at || present.contains(it))
+                && members.iter().all(|it| it == at || present.contains(it) || is_out(it))
         };
         let is_operator =
             secrets.roster().is_none_or(|it| it.operators().contains(&world.id(operator)));
-        (is_operator && is_signed && members.iter().all(agrees)).then_some(members)
+        (is_operator && is_signed && members.iter().all(|it| is_out(it) || agrees(it)))
+            .then_some(members)
     };
     // An operator that has revoked all others agrees with itself, even if they have revoked it.
     (0..2).filter_map(members_by).max_by_key(Vec::len)
