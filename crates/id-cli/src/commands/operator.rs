@@ -102,7 +102,9 @@ impl Operator {
                 true => CliError::failure(
                     "this machine's roster was damaged, and no member has sent it again",
                 )
-                .with_hint("start a member that has the roster, or restore a backup"),
+                .with_hint(
+                    "start a member that has the roster with all revocations, or restore a backup",
+                ),
                 false => CliError::failure("this network has no roster, only a shared secret")
                     .with_hint("start one with `id-cli members adopt`"),
             }

@@ -199,7 +199,9 @@ fn connected(view: &View, secrets: Option<&Secrets>, now: u64) -> Standing {
     match secrets.map(|it| (it.roster(), it.lacks_roster())) {
         _ if secrets.is_some_and(Secrets::has_lost_roster) => StandingState::Unlisted
             .because("this machine's roster was damaged, and no member has sent it again")
-            .advising("start a member that has the roster, or restore a backup"),
+            .advising(
+                "start a member that has the roster with all revocations, or restore a backup",
+            ),
         Some((None, true)) => StandingState::Unlisted
             .because("this machine has the secret, but not the network's roster")
             .advising(REJOIN),

@@ -151,13 +151,14 @@ impl<R> Trust<R> {
     pub(crate) fn new(setup: Setup, files: Files) -> Self {
         let Setup { keys, role, settings, fresh_secret } = setup;
         let (kept, saved_network) = (files.kept.clone(), files.used.as_ref().map(Network::tag));
+        let is_stale = files.is_stale;
         let secrets = files.resume(keys.identity.public(), &settings);
         // Operators that were saved for another network are not trusted in this one. The file that
         // lists them is kept, in case the new settings are a mistake.
         let is_same = kept.network.is_none_or(|network| secrets.knows(network));
         let mut trust = Self {
             saved_operators: if is_same { kept.trusted.clone() } else { BTreeSet::new() },
-            saves: Saves::new(Written::new(secrets.roster(), kept)),
+            saves: Saves::new(Written::new(secrets.roster(), kept, is_stale)),
             applied: Applied::of(&secrets),
             secrets,
             keys,
@@ -177,7 +178,8 @@ impl<R> Trust<R> {
         };
         trust.trust_operators();
         // A crash can leave the file `network` with an earlier secret than the keyring.
-        if trust.secrets.keyring().is_some() && saved_network != Some(trust.applied.wanted[0]) {
+        let has_keyring = trust.secrets.keyring().is_some();
+        if is_stale || has_keyring && saved_network != Some(trust.applied.wanted[0]) {
             trust.saves.request();
         }
         trust
@@ -255,7 +257,7 @@ impl<R> Trust<R> {
             Input::Tick => {}
             Input::Stop => {
                 self.is_stopping = true;
-                if self.secrets.has_deferred_save() || self.saves.has_failed() {
+                if self.secrets.has_deferred_save() || self.saves.is_in_doubt() {
                     self.saves.request();
                 }
             }

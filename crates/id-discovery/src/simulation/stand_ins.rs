@@ -24,6 +24,7 @@ pub(super) struct Disk {
     pub(super) network: Option<Network>,
     pub(super) admission: Option<Admission>,
     behind: BTreeSet<u64>,
+    is_stale: bool,
 }
 
 impl Disk {
@@ -35,6 +36,7 @@ impl Disk {
             Write::Admission(admission) => self.admission = Some(admission),
             Write::MarkBehind(version) => _ = self.behind.insert(version),
             Write::UnmarkBehind(version) => _ = self.behind.remove(&version),
+            Write::Stale(is_stale) => self.is_stale = is_stale,
         }
     }
 
@@ -68,6 +70,7 @@ impl Disk {
             roster: self.roster.as_ref().and_then(|it| roster::decode(&roster::encode(it), now)),
             admission: self.admission.clone(),
             is_behind: self.behind.contains(&self.kept.version()),
+            is_stale: self.is_stale,
         }
     }
 }

@@ -10,6 +10,7 @@
 //! enrolling       empty; `init` or `join` has not succeeded yet, so no open network is joined
 //! keyring         that network's old and new secrets, after a rotation; mode 0600
 //! keyring.behind-*  empty; the keyring of that version lacks a revocation that could not be saved
+//! network.stale     empty; the secret in `network` may be older than a revocation in `roster`
 //! roster          that network's signed members, operators and invitations, if it has a roster
 //! admission       that roster's id, and the joins with which the node can return to it
 //! hosts           the hosts through which the node joined that roster

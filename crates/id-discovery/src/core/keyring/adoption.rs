@@ -122,7 +122,9 @@ impl Secrets {
         // waits for a better copy. An operator signs them again instead, since no other node may
         // have received them.
         let missed = self.removals_missed_by(&roster, keyring);
-        if missed.is_empty() || roster.operators().contains(&self.me) {
+        let is_operator = roster.operators().contains(&self.me)
+            && !missed.contains(&RosterChange::RemoveOperator(self.me));
+        if missed.is_empty() || is_operator {
             (self.roster, self.lost_removals, self.is_unsaved) = (Some(roster), missed, true);
         }
     }

@@ -198,7 +198,7 @@ impl Secrets {
         self.update_admission();
         if let Some(roster) = &mut self.roster {
             for change in std::mem::take(&mut self.lost_removals) {
-                // Only the removal of this node itself can be refused.
+                // A refusal shows in the log, as a dropped exclusion.
                 let _ =
                     roster.apply_as(Currency::MayBeStale, &change, &keys.identity, now.as_secs());
             }

@@ -108,14 +108,7 @@ impl Secrets {
     /// Returns whether this node knows a removal that the keyring does not list, so that the
     /// removed node may hold the keyring's secrets.
     pub(crate) fn lacks_exclusion(&self) -> bool {
-        let Some(keyring) = &self.keyring else {
-            // A member that has lost its keyring cannot tell whether its saved secret is the newest.
-            let is_exposed = |it: &Roster| {
-                !it.exclusions().is_empty()
-                    && (it.member(&self.me, 0).is_some() || self.had_lease())
-            };
-            return self.roster.as_ref().is_some_and(is_exposed);
-        };
+        let Some(keyring) = &self.keyring else { return false };
         match &self.roster {
             Some(roster) => !roster.exclusions().is_subset(&keyring.excluded),
             None => self.rivals.iter().any(|it| !it.excluded.is_subset(&keyring.excluded)),

@@ -71,6 +71,8 @@ pub(crate) struct Files {
     pub(crate) admission: Option<Admission>,
     /// Whether the previous run knew a revocation that the saved keyring lacks.
     pub(crate) is_behind: bool,
+    /// Whether `used` may be older than a revocation in the roster.
+    pub(crate) is_stale: bool,
 }
 
 impl Files {
@@ -88,7 +90,7 @@ impl Files {
             used: Some(secrets.wanted().used),
             roster: secrets.roster().cloned(),
             admission: secrets.admission().cloned(),
-            is_behind: false,
+            ..Self::default()
         }
     }
 
@@ -119,15 +121,17 @@ impl Files {
     /// Returns the secrets of a node that starts with these files. They trust no operator yet. The
     /// keyring's signer was validated when the keyring was adopted.
     pub(crate) fn resume(self, me: PublicKey, settings: &SecretSettings) -> Secrets {
-        let Self { kept: KeptKeyring { keyring, history, .. }, used, roster, admission, is_behind } =
-            self;
+        let Self { kept: KeptKeyring { keyring, history, .. }, used, roster, admission, .. } = self;
+        // Without its keyring, the node falls back to `used`, which a revoked machine may know.
+        let is_behind = self.is_behind || self.is_stale && keyring.is_none() && roster.is_some();
         let persisted = PersistedSecrets { keyring, history, used, roster, admission, is_behind };
         Secrets::new(me, settings.wanted(), BTreeSet::new(), persisted)
     }
 
-    /// Returns the save that puts these files into a directory, whatever it holds.
+    /// Returns the save that puts these files into a directory, whatever it holds. It sets no mark,
+    /// because after a failure that would apply to the directory's previous network.
     pub(crate) fn into_save(self) -> Save {
-        Written::default().save_of(self)
+        Save { behind: None, ..Written { is_stale: true, ..Written::default() }.save_of(self) }
     }
 }
 
@@ -142,6 +146,8 @@ pub(crate) enum Write {
     MarkBehind(u64),
     /// Removes that mark. Never fails.
     UnmarkBehind(u64),
+    /// Records whether the saved network may be older than a saved revocation. Never fails.
+    Stale(bool),
 }
 
 /// The writes that bring the files up to date.
@@ -192,14 +198,19 @@ impl Save {
 #[derive(Debug, Default)]
 pub(super) struct Written {
     roster: Option<Digest>,
+    /// The exclusions of that roster.
+    exclusions: BTreeSet<PublicKey>,
+    is_stale: bool,
     /// `None` until this run has saved it.
     admission: Option<Admission>,
     pub(super) kept: KeptKeyring,
 }
 
 impl Written {
-    pub(super) fn new(roster: Option<&Roster>, kept: KeptKeyring) -> Self {
-        Self { roster: roster.map(Roster::digest), admission: None, kept }
+    /// `roster` is the saved roster, unless the node has discarded it.
+    pub(super) fn new(roster: Option<&Roster>, kept: KeptKeyring, is_stale: bool) -> Self {
+        let exclusions = roster.map(|it| it.exclusions().clone()).unwrap_or_default();
+        Self { roster: roster.map(Roster::digest), exclusions, is_stale, admission: None, kept }
     }
 
     /// Returns the save of `secrets`. `trusted` are the operators that inviters have named.
@@ -208,16 +219,24 @@ impl Written {
     }
 
     /// The roster comes first, because a node must never have saved a secret without the
-    /// revocations that preceded it.
+    /// revocations that preceded it. The network is marked as stale until it has caught up with them.
     fn save_of(&self, Files { kept, used, roster, admission, .. }: Files) -> Save {
         let version = self.kept.version();
         let behind = (!kept.excluded().is_subset(&self.kept.excluded())).then_some(version);
         let unmark = (kept.keyring != self.kept.keyring).then_some(Write::UnmarkBehind(version));
+        let exceeds = |known| roster.as_ref().is_some_and(|it| !it.exclusions().is_subset(known));
+        let (is_stale, stays_stale) = match &kept.keyring {
+            Some(keyring) if exceeds(&keyring.excluded) => (true, true),
+            Some(_) => (self.is_stale || exceeds(&self.exclusions), false),
+            None => (self.is_stale, self.is_stale && roster.is_some()),
+        };
         let writes = [
+            (is_stale != self.is_stale).then_some(Write::Stale(is_stale)),
             roster.filter(|it| Some(it.digest()) != self.roster).map(Write::Roster),
             Some(kept).filter(|it| *it != self.kept).map(Write::Keyring),
             unmark,
             used.map(|it| Write::Network(it.into())),
+            (stays_stale != is_stale).then_some(Write::Stale(stays_stale)),
             admission.filter(|it| Some(it) != self.admission.as_ref()).map(Write::Admission),
         ];
         Save { writes: writes.into_iter().flatten().collect(), behind }
@@ -226,11 +245,76 @@ impl Written {
     pub(super) fn record(&mut self, saved: &Saved) {
         for write in &saved.done {
             match write {
-                Write::Roster(roster) => self.roster = Some(roster.digest()),
+                Write::Roster(roster) => {
+                    self.roster = Some(roster.digest());
+                    self.exclusions.clone_from(roster.exclusions());
+                }
+                Write::Stale(is_stale) => self.is_stale = *is_stale,
                 Write::Keyring(kept) => self.kept = kept.clone(),
                 Write::Admission(admission) => self.admission = Some(admission.clone()),
                 Write::Network(_) | Write::MarkBehind(_) | Write::UnmarkBehind(_) => {}
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use id_proto::{iroh_base::SecretKey, roster::RosterChange};
+
+    use super::*;
+    use crate::{
+        core::{AccessList, keyring::SigningKeys},
+        testing::id,
+    };
+
+    const NOW: Duration = Duration::from_secs(1_800_000_000);
+
+    /// Returns a founder's secrets before and after a revocation.
+    fn revocation() -> [Secrets; 2] {
+        let [identity, operator] = [1, 2].map(|it| SecretKey::from_bytes(&[it; 32]));
+        let keys = SigningKeys { identity, operator: Some(operator) };
+        let network = Network::derive("office", "old").unwrap();
+        let before = Secrets::found(network, &keys, None, NOW).unwrap();
+        let revoke = RosterChange::Revoke { keys: vec![id(9)], with_members: false };
+        let mut after = before.clone();
+        after.change_roster(&revoke, &keys, "new".to_owned(), NOW).unwrap();
+        [before, after]
+    }
+
+    #[test]
+    fn damaged_keyring_locks_strangers_out_only_if_the_save_of_a_revocation_was_cut_short() {
+        let [before, after] = revocation();
+        let mut files = Files::of(&before);
+        let written = Written::new(before.roster(), files.kept.clone(), false);
+        let mut served = Vec::new();
+        for write in written.save(&after, &BTreeSet::new()).writes {
+            match write {
+                Write::Roster(roster) => files.roster = Some(roster),
+                Write::Network(network) => files.used = Some(*network),
+                Write::Stale(is_stale) => files.is_stale = is_stale,
+                _ => {}
+            }
+            let settings = SecretSettings::of(files.used.clone().unwrap());
+            let damaged = Files { kept: KeptKeyring::default(), ..files.clone() };
+            let restrictions =
+                damaged.resume(before.me(), &settings).restrictions(&[], NOW.as_secs());
+            let list = restrictions.narrow(&AccessList::default(), settings.network.tag());
+            served.extend(list.admits(&id(8)).then(|| settings.network.invitation().secret));
+        }
+        served.dedup();
+        assert_eq!(served, ["new"]);
+    }
+
+    #[test]
+    fn failed_join_leaves_no_mark() {
+        let (mut tried, [_, after]) = (Vec::new(), revocation());
+        Files::of(&after).into_save().perform(|it| {
+            tried.push(it.clone());
+            Err("no space left")
+        });
+        assert!(matches!(tried[..], [Write::Roster(_)]), "{tried:?}");
     }
 }

@@ -59,6 +59,11 @@ impl<R> Saves<R> {
         self.has_failed
     }
 
+    /// Returns whether the last save has failed, or still may.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.has_failed || !self.has_ended(self.n_begun)
+    }
+
     /// Returns when to call [`Self::begin`].
     pub(super) fn due(&self) -> Option<Duration> {
         self.due.filter(|_| self.has_ended(self.n_begun))

@@ -43,7 +43,9 @@ impl Warning {
         match (secrets.summary().roster, theirs, untrusted) {
             (Some(own), Some(theirs), _) if own != theirs => Some(Self::OtherRoster(peer, theirs)),
             (None, _, Some((operator, version))) => Some(Self::Untrusted { operator, version }),
-            (_, Some(_), None) if !is_listed => Some(Self::NotOnRoster),
+            (_, Some(_), None) if !is_listed && !secrets.has_lost_roster() => {
+                Some(Self::NotOnRoster)
+            }
             _ => None,
         }
     }

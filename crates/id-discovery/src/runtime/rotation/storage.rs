@@ -15,6 +15,7 @@ pub(super) fn load(dir: &DataDir, now: Duration) -> Files {
         roster: dir.load_roster(now.as_secs()),
         admission: admission::read(dir.path()),
         is_behind: dir.is_marked_behind(kept.version()),
+        is_stale: dir.is_network_stale(),
         kept,
     }
 }
@@ -29,6 +30,7 @@ pub(super) fn write(dir: Option<&DataDir>, write: &Write) -> Result<(), DataDirE
         Write::Admission(admission) => dir.save_admission(admission)?,
         Write::MarkBehind(version) => dir.mark_behind(*version),
         Write::UnmarkBehind(version) => dir.unmark_behind(*version),
+        Write::Stale(is_stale) => dir.set_network_stale(*is_stale),
     }
     Ok(())
 }

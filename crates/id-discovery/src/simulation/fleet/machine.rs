@@ -276,7 +276,7 @@ fn write(disk: &mut Disk, is_full: bool, write: &Write) -> Result<(), &'static s
         Write::Roster(_) | Write::Keyring(_) => true,
         Write::Network(new) => disk.network.as_ref().is_none_or(|it| it.tag() != new.tag()),
         Write::Admission(new) => disk.admission.as_ref() != Some(new),
-        Write::MarkBehind(_) | Write::UnmarkBehind(_) => false,
+        Write::MarkBehind(_) | Write::UnmarkBehind(_) | Write::Stale(_) => false,
     };
     if is_full && needs_room {
         return Err("no space left");

@@ -29,6 +29,8 @@ impl Drop for SecretsClaim {
     }
 }
 
+const NETWORK_STALE: &str = "network.stale";
+
 impl DataDir {
     /// Claims the directory for one network's secrets. Returns `None` if another network has
     /// claimed it.
@@ -85,6 +87,16 @@ impl DataDir {
     /// Returns the marker's path. It names the version, so saving another keyring invalidates it.
     fn behind_marker(&self, version: u64) -> PathBuf {
         self.path.join(format!("{KEYRING}.behind-{version}"))
+    }
+
+    /// Records whether the file `network` may have a secret that a revoked machine knows.
+    pub(crate) fn set_network_stale(&self, is_stale: bool) {
+        let path = self.path.join(NETWORK_STALE);
+        let _ = if is_stale { fs::File::create(path).map(drop) } else { fs::remove_file(path) };
+    }
+
+    pub(crate) fn is_network_stale(&self) -> bool {
+        self.path.join(NETWORK_STALE).exists()
     }
 }
 

@@ -175,14 +175,17 @@ fn operator_with_a_damaged_roster_repeats_the_removals_that_only_it_knew() {
 }
 
 #[test]
-fn member_without_its_keyring_serves_only_members_after_a_revocation() {
-    for (has_revoked, me, is_confined) in [(true, 2, true), (false, 2, false), (true, 8, false)] {
-        let mut founder = founder();
-        has_revoked.then(|| revoke(&mut founder, 3, Currency::Current));
-        let persisted = PersistedSecrets { roster: founder.roster.clone(), ..Default::default() };
-        let mut node = Secrets::new(id(me), founder.wanted(), BTreeSet::new(), persisted);
-        assert_eq!(!node.restrictions(&[], NOW).confined.is_empty(), is_confined);
-        pull_at(&mut node, &founder, NOW);
-        assert_eq!(node.restrictions(&[], NOW).confined, BTreeSet::new());
-    }
+fn removed_operator_with_a_damaged_roster_does_not_regain_its_office() {
+    let [mut founder, mut removed, mut stale] = office();
+    let change = |founder: &mut Secrets, change| {
+        founder.change_roster(&change, &keys(1, 100), format!("{change:?}"), UNIX).unwrap();
+    };
+    change(&mut founder, RosterChange::AddOperator(id(2)));
+    assert!(pull_at(&mut stale, &founder, NOW));
+    change(&mut founder, RosterChange::RemoveOperator(id(2)));
+    assert!(pull_at(&mut removed, &founder, NOW));
+    let mut removed = without_roster(&removed);
+    assert!(!pull_at(&mut removed, &stale, NOW));
+    assert!(pull_at(&mut removed, &founder, NOW));
+    assert_eq!(removed.summary(), founder.summary());
 }

@@ -141,14 +141,12 @@ pub(super) fn heal_and_check(
     }
     let (seed, members) = (world.seed, members.ok_or("no convergence")?);
     for at in members.iter().copied() {
-        let summary = world.secrets(at).unwrap().summary();
+        let before = durable(world.secrets(at).unwrap());
         world.toggle_power(at);
         world.toggle_power(at);
-        assert_eq!(
-            world.secrets(at).unwrap().summary(),
-            summary,
-            "seed {seed}: {at} lost its state"
-        );
+        if durable(world.secrets(at).unwrap()) != before {
+            world.fail(format_args!("{at} lost its state"));
+        }
     }
     let last = world.secrets(members[0]).unwrap();
     let secrets: BTreeSet<_> = last.wanted().all().map(|it| it.invitation().secret).collect();
@@ -180,12 +178,23 @@ pub(super) fn heal_and_check(
         let roster = last.roster().unwrap();
         let is_out = roster.member(target, world.now.as_secs()).is_none();
         let is_reported = roster.disputed().contains_key(target);
-        assert!(is_out || is_reported, "seed {seed}: a revocation by {by} vanished silently");
+        if !is_out && !is_reported {
+            let [by, target] = [by, target].map(|it| world.index(it));
+            world.fail(format_args!("the revocation of {target:?} by {by:?} vanished silently"));
+        }
     }
     let is_revived = held.iter().any(|it| !it.removed.is_disjoint(&secrets));
     assert!(!is_revived, "seed {seed}: a removed secret is in use again");
     check_invitations(world, last, ledger);
     Ok(())
+}
+
+/// Returns the state that must outlast a crash. That omits the times of the records, because the
+/// save of a renewed lease may wait.
+fn durable(secrets: &Secrets) -> impl PartialEq + use<> {
+    let records = secrets.roster().into_iter().flat_map(|it| it.records());
+    let records: BTreeSet<_> = records.map(|it| (it.author, format!("{:?}", it.action))).collect();
+    (records, secrets.summary().keyrings)
 }
 
 /// Returns whether every member's record of the machine was lost with restored backups.
@@ -262,12 +271,13 @@ fn converged(world: &Fleet<Watcher>) -> Option<Vec<usize>> {
                 && own.keyring().is_some_and(|it| !secrets.trusts(&it.operator));
             let present = world.present(*at);
             (is_own || (own.summary() == secrets.summary() && own.unfinished().is_empty()))
-                && members.iter().all(|it| it == at || present.contains(it) || is_out(it))
+                && members
+                    .iter()
+                    .all(|it| it == at || present.contains(it) || is_out(it) || is_out(at))
         };
         let is_operator =
             secrets.roster().is_none_or(|it| it.operators().contains(&world.id(operator)));
-        (is_operator && is_signed && members.iter().all(|it| is_out(it) || agrees(it)))
-            .then_some(members)
+        (is_operator && is_signed && members.iter().all(agrees)).then_some(members)
     };
     // An operator that has revoked all others agrees with itself, even if they have revoked it.
     (0..2).filter_map(members_by).max_by_key(Vec::len)
