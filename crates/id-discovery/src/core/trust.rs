@@ -6,7 +6,7 @@
 //!
 //! 1. [`Secrets`] signs or merges it, and completes it, for example with a new secret.
 //! 2. The new state is published to the request handlers.
-//! 3. The node refuses whom the change has revoked.
+//! 3. The node refuses the machines that the change has revoked.
 //! 4. The neighbours are told, so that they pull it ([`links`], [`schedule`]).
 //! 5. The change is saved ([`saves`]).
 //! 6. The node switches to the new secret, and the change is confirmed to its author.

@@ -56,7 +56,7 @@ impl Roster {
         }
     }
 
-    /// Adds those of `records` that may be added. Returns whether the roster has changed.
+    /// Adds the `records` that the door accepts. Returns whether the roster has changed.
     pub(crate) fn receive(
         &mut self,
         mut records: Vec<SignedRecord>,
