@@ -13,6 +13,7 @@
 mod access;
 mod backend;
 mod carrier;
+mod census;
 mod check;
 mod congestion;
 mod dial;
@@ -43,7 +44,7 @@ use std::{
 use futures::future::join_all;
 use id_discovery::{
     Discovery,
-    daemon::{Gate, Protocol, Reader, Supervisor},
+    daemon::{Gate, Protocol, Reader, Roster, Supervisor},
 };
 use id_proto::{
     Tags,
@@ -95,6 +96,24 @@ pub struct Config {
     pub users: BTreeSet<PublicKey>,
     /// The node's other tags.
     pub tags: Tags,
+}
+
+impl Config {
+    /// Returns a warning for each entry of an allow list that denotes no machine of `roster`, at the
+    /// Unix time `now`.
+    pub(crate) fn allow_warnings(&self, roster: &Roster, now: u64) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for Spec { name, allow, .. } in &self.specs {
+            warnings.extend(access::unmatched(Some(roster), allow, now).into_iter().map(|entry| {
+                let entry = id_render::sanitize::text(&entry.to_string()).into_owned();
+                format!(
+                    "service {name}: allow={entry} names no member and no open invitation; see \
+                     `id-cli members`"
+                )
+            }));
+        }
+        warnings
+    }
 }
 
 /// The services of a node. Dropping this stops their tasks.

@@ -4,10 +4,12 @@
 //! `/peers.json` and `/metrics` show. Each is signed, because another user's process may hold the
 //! port, for example while the node restarts.
 
+use std::collections::BTreeSet;
+
 use id_client::{Standing, StandingState};
 use id_proto::{
     iroh_base::{PublicKey, SecretKey, Signature},
-    services::wire::Instance,
+    services::{ServiceName, wire::Instance},
 };
 use serde::{Deserialize, Serialize};
 
@@ -76,10 +78,13 @@ impl Status {
 }
 
 /// The instances of all services.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Services {
-    /// Each instance, and the reason why it is not up, if the node knows one.
+    /// Each instance, and the reason why it is not up or has just failed, if the node knows one.
     pub instances: Vec<(Instance, Option<String>)>,
+    /// The host and service of each instance that has no health check.
+    #[serde(default)]
+    pub unchecked: BTreeSet<(PublicKey, ServiceName)>,
     /// Why the list may lack instances.
     pub doubt: Option<String>,
 }

@@ -3,6 +3,7 @@
 //! A node announces each [`Offer`] as two tags, such as `svc.web=up` and `svc.web.port=8080`.
 
 pub mod frame;
+pub mod unchecked;
 pub mod wire;
 
 use std::{fmt, str::FromStr};
@@ -158,7 +159,7 @@ impl Offer {
 /// Returns whether `key` is one of the tags that announce the `offers`.
 pub fn is_offer_tag(key: &str, offers: &[Offer]) -> bool {
     let name = key.strip_prefix(TAG_PREFIX).map(|it| it.strip_suffix(".port").unwrap_or(it));
-    offers.iter().any(|it| Some(&*it.name.0) == name)
+    offers.iter().any(|it| key == unchecked::TAG || Some(&*it.name.0) == name)
 }
 
 fn keys(name: &ServiceName) -> [String; 2] {

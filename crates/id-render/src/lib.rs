@@ -41,6 +41,6 @@ pub use gone::{Absence, GonePeer};
 pub use handed::{Handed, HandedOver};
 pub use model::{Document, Header, Peer, Status, Tool};
 pub use presence::PresenceCounts;
-pub use services::{add_last_hosts, health_symbol};
+pub use services::{add_last_hosts, health_symbol, health_word, is_intermittent};
 #[doc(hidden)]
 pub use shown::NodeListing;

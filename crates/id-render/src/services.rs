@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use id_client::id_proto::{
     PeerState, TagFilter, hub,
-    services::{Health, Offer, ServiceName},
+    services::{Health, Offer, ServiceName, unchecked},
 };
 
 use crate::{extras::Extras, gone::GonePeer, model::Peer};
@@ -15,6 +15,11 @@ impl Extras {
     /// Returns a peer's services, those that are up last.
     pub fn services_of(&self, peer: &Peer) -> Vec<Offer> {
         self.tags_of(peer).map_or_else(Vec::new, |tags| offers(tags, self.host_state(peer)))
+    }
+
+    /// Returns whether a peer announces that `service` has no health check.
+    pub fn is_unchecked(&self, peer: &Peer, service: &ServiceName) -> bool {
+        unchecked::contains(service, |key| self.tags_of(peer)?.get(key).map(String::as_str))
     }
 
     /// Returns whether a peer announces that it is a hub.
@@ -35,21 +40,36 @@ impl GonePeer {
         PeerState::from_name(self.state).is_none_or(PeerState::is_missing)
     }
 
+    /// Returns whether the peer [may be off](is_intermittent).
+    pub fn is_intermittent(&self) -> bool {
+        is_intermittent(|key| self.tags.get(key).map(String::as_str))
+    }
+
     /// Returns the last services of a missing peer, all of which are unreachable.
     pub fn services(&self) -> Vec<Offer> {
-        if self.is_missing() { offers(&self.tags, PeerState::Lost) } else { Vec::new() }
+        if self.is_missing() { self.missed(PeerState::Lost) } else { Vec::new() }
     }
 
     /// Returns the last services of a peer that has left, for [`add_last_hosts`].
     pub fn left_services(&self) -> Vec<Offer> {
         let has_left = self.state == PeerState::Left.as_str();
-        if has_left { offers(&self.tags, PeerState::Left) } else { Vec::new() }
+        if has_left { self.missed(PeerState::Left) } else { Vec::new() }
+    }
+
+    fn missed(&self, state: PeerState) -> Vec<Offer> {
+        if self.is_intermittent() { Vec::new() } else { offers(&self.tags, state) }
     }
 
     /// Returns whether the peer was a hub.
     pub fn is_hub(&self) -> bool {
         self.tags.contains_key(hub::TAG)
     }
+}
+
+/// Returns whether a peer has the tag `intermittent=true`, using `tag` to look up its tags. While
+/// such a machine is off, neither it nor its services are missed.
+pub fn is_intermittent<'a>(tag: impl FnOnce(&str) -> Option<&'a str>) -> bool {
+    tag("intermittent") == Some("true")
 }
 
 /// Adds the instances on hosts that have `left`, for each service that has no other instance. Such
@@ -61,6 +81,12 @@ pub fn add_last_hosts<T>(
 ) {
     let listed: BTreeSet<_> = instances.iter().map(|it| service(it).clone()).collect();
     instances.extend(left.into_iter().filter(|it| !listed.contains(service(it))));
+}
+
+/// Returns the word by which people see a service's health. Without a check, `up` says nothing
+/// about the backend.
+pub fn health_word(health: Health, is_unchecked: bool) -> &'static str {
+    if is_unchecked && health == Health::Up { "unchecked" } else { health.as_str() }
 }
 
 /// Returns the symbol by which tables show a service's health.

@@ -1,5 +1,6 @@
 //! `services`, `connect`, `forward` and `drain`, which this machine's node performs.
 
+mod failure;
 mod forward;
 mod stdio;
 
@@ -13,7 +14,7 @@ use id_client::id_proto::{
     iroh_base::{PublicKey, SecretKey},
     services::{
         Health, ServiceName,
-        wire::{Listed, Refusal, Request, Response},
+        wire::{Instance, Listed, Refusal, Request, Response},
     },
 };
 use id_node::{
@@ -80,7 +81,7 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
         }
         ServiceCommand::Connect { host, service, local } => {
             let subject = format!("{service} on {}", sanitize::text(&host));
-            let request = Request::Connect { member: host.clone(), service };
+            let request = Request::Connect { member: host.clone(), service: service.clone() };
             let mut call = Call::start(ctx, &local, &subject, request).await?;
             match call.next().await? {
                 Response::Done => {}
@@ -88,6 +89,14 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
                     let error = call.refused(Refusal::Unreachable);
                     let is_it = |it: &GonePeer| is_called(&it.node_id, it.name.as_deref(), &host);
                     return Err(with_dial_advice(error, is_it, ctx).await.into());
+                }
+                Response::Refused(Refusal::Failing) => {
+                    let error = call.refused(Refusal::Failing);
+                    let is_it = |it: &Instance| {
+                        it.offer.name == service
+                            && is_called(&it.node.to_string(), it.member.as_deref(), &host)
+                    };
+                    return Err(failure::with_cause(error, is_it, ctx, &local).await.into());
                 }
                 other => return Err(call.unexpected(other)),
             }
@@ -117,22 +126,35 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
     }
 }
 
-fn list(listing: Services, only: Option<ServiceName>, is_json: bool) -> Result<Exit> {
-    let Services { mut instances, doubt } = listing;
-    instances.retain(|(it, _)| only.as_ref().is_none_or(|name| *name == it.offer.name));
+/// Returns the instances, sorted by service and member.
+fn items(listing: &Services) -> Vec<Item> {
+    let item = |(instance, reason): (Instance, _)| {
+        let is_unchecked =
+            listing.unchecked.contains(&(instance.node, instance.offer.name.clone()));
+        Item { instance, reason, is_unchecked }
+    };
+    let mut instances = listing.instances.clone();
     instances.sort_by_cached_key(|(it, _)| (it.offer.name.clone(), it.member.clone(), it.node));
+    instances.into_iter().map(item).collect()
+}
+
+fn list(listing: Services, only: Option<ServiceName>, is_json: bool) -> Result<Exit> {
+    let (mut instances, doubt) = (items(&listing), listing.doubt);
+    instances.retain(|it| only.as_ref().is_none_or(|name| *name == it.instance.offer.name));
     let render = if is_json { output::services::json } else { output::services::table };
     stdout().write_all(render(&instances).as_bytes())?;
-    let is_not_up = |(it, _): &Item| it.offer.health != Health::Up;
+    let is_not_up = |it: &Item| it.instance.offer.health != Health::Up;
     let unmet = match (doubt, only) {
         (Some(doubt), _) => format!("{}; the list is incomplete", sanitize::text(&doubt)),
         (_, Some(name)) if instances.iter().all(is_not_up) => {
             format!("no instance of {name} is up")
         }
         _ => {
-            let services = instances.chunk_by(|(a, _), (b, _)| a.offer.name == b.offer.name);
+            let services =
+                instances.chunk_by(|a, b| a.instance.offer.name == b.instance.offer.name);
             for down in services.filter(|it| it.iter().all(is_not_up)) {
-                stderr::warning(&format!("{} is down: no instance is up", down[0].0.offer.name));
+                let name = &down[0].instance.offer.name;
+                stderr::warning(&format!("{name} is down: no instance is up"));
             }
             return Ok(Exit::Ok);
         }
@@ -195,32 +217,35 @@ impl Call {
 
     /// Reads the response to [`Request::List`].
     async fn listing(&mut self) -> Result<Services> {
-        let mut instances = Vec::new();
+        let mut listing = Services::default();
         loop {
-            let listed: Listed = self.read().await?;
+            let (listed, is_unchecked): (Listed, _) = self.read().await?;
             let reason = listed.reason().map(str::to_owned);
             match listed.into() {
-                Response::Instance(it) => instances.push((it, reason)),
+                Response::Instance(it) => {
+                    listing
+                        .unchecked
+                        .extend(is_unchecked.then(|| (it.node, it.offer.name.clone())));
+                    listing.instances.push((it, reason));
+                }
                 Response::Refused(refusal) => return Err(self.refused(refusal).into()),
-                Response::Done => return Ok(Services { instances, doubt: None }),
+                Response::Done => return Ok(listing),
                 other => {
-                    return Ok(Services {
-                        instances,
-                        doubt: Some(self.unexpected(other).to_string()),
-                    });
+                    let doubt = Some(self.unexpected(other).to_string());
+                    return Ok(Services { doubt, ..listing });
                 }
             }
         }
     }
 
     async fn next(&mut self) -> Result<Response> {
-        self.read().await
+        Ok(self.read().await?.0)
     }
 
-    async fn read<T: serde::de::DeserializeOwned>(&mut self) -> Result<T> {
+    async fn read<T: serde::de::DeserializeOwned>(&mut self) -> Result<(T, bool)> {
         let closed =
             |_| CliError::no_source("this machine's node has stopped, or closed the connection");
-        Ok(self.stream.read().await.map_err(closed)?)
+        Ok(self.stream.read_flagged().await.map_err(closed)?)
     }
 
     async fn done(&mut self) -> Result<()> {

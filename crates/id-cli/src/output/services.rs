@@ -3,21 +3,30 @@
 use std::time::SystemTime;
 
 use id_client::id_proto::services::wire::Instance;
-use id_render::{model::generated_at, sanitize};
+use id_render::{health_word, model::generated_at, sanitize};
 use serde_json::json;
 
 use super::{TOOL, columns::Grid, short_id};
 use crate::wrap;
 
-/// An instance, and the reason why it is not up, if the node knows one.
-pub(crate) type Item = (Instance, Option<String>);
+/// A row of the list.
+#[derive(Debug)]
+pub(crate) struct Item {
+    pub(crate) instance: Instance,
+    /// Why it is not up, or why its last connection failed, if the node knows that.
+    pub(crate) reason: Option<String>,
+    /// Whether it has no health check.
+    pub(crate) is_unchecked: bool,
+}
 
 pub(crate) fn table(items: &[Item]) -> String {
     let text =
         |it: &Option<String>| it.as_deref().map_or("-".into(), |it| sanitize::text(it).to_string());
-    let has_reasons = items.iter().any(|(_, reason)| reason.is_some());
-    let row = |(Instance { offer, node, member, invitation }, reason): &Item| {
-        let (health, id) = (offer.health.as_str().into(), short_id(&node.to_string()).into());
+    let has_reasons = items.iter().any(|it| it.reason.is_some());
+    let row = |Item { instance, reason, is_unchecked }: &Item| {
+        let Instance { offer, node, member, invitation } = instance;
+        let health = health_word(offer.health, *is_unchecked).into();
+        let id = short_id(&node.to_string()).into();
         let mut row = vec![
             offer.name.to_string(),
             text(member),
@@ -35,7 +44,8 @@ pub(crate) fn table(items: &[Item]) -> String {
 }
 
 pub(crate) fn json(items: &[Item]) -> String {
-    let item = |(Instance { offer, node, member, invitation }, reason): &Item| {
+    let item = |Item { instance, reason, is_unchecked }: &Item| {
+        let Instance { offer, node, member, invitation } = instance;
         json!({
             "service": offer.name,
             "port": offer.port,
@@ -44,10 +54,11 @@ pub(crate) fn json(items: &[Item]) -> String {
             "member": member,
             "invitation": invitation,
             "reason": reason,
+            "unchecked": is_unchecked,
         })
     };
     let document = json!({
-        "format_version": "1.2",
+        "format_version": "1.3",
         "tool": TOOL,
         "generated_at": generated_at(SystemTime::now()),
         "services": items.iter().map(item).collect::<Vec<_>>(),

@@ -163,7 +163,9 @@ async fn released_fields_of_services_and_members_are_kept() {
     }
     let then = serde_json::from_str(include_str!("../released/a0b5ffe/services.json")).unwrap();
     let now: Value = serde_json::from_str(&cellar.succeeds("services --json").out).unwrap();
-    assert_eq!(now["services"][0]["service"], "web");
+    let web = &now["services"][0];
+    assert_eq!([&web["service"], &web["health"]], ["web", "up"]);
+    assert_eq!(web["unchecked"], true);
     assert_eq!(lost(&then, &now, "services.json"), [""; 0]);
     for (command, then) in [
         ("services --json", include_str!("../released/3004dad/services.json")),

@@ -31,6 +31,11 @@ impl Reports {
         ]
     }
 
+    /// Returns whether the node uses the DHT, and gets no response from it.
+    pub fn is_dht_silent(&self) -> bool {
+        self.dht.as_ref().is_some_and(|it| it.borrow().starts_with("no response from the DHT"))
+    }
+
     /// Returns the status line of each channel, in a fixed order.
     pub(crate) fn list(&self, n_neighbours: usize) -> Vec<(String, String)> {
         let gossip = self.gossip.as_ref().map(|counts| match (n_neighbours, describe(counts)) {

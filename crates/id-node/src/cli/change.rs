@@ -1,6 +1,6 @@
 //! `config set` and `config unset`: change the saved settings, and report the effect on the node.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use id_discovery::daemon::enrolment::Stored;
@@ -73,8 +73,10 @@ impl<'a> Plan<'a> {
         let warnings = settings.map(|it| {
             let sets_tag = keys.iter().any(|key| key.starts_with("tag"));
             let tags = super::warnings::case_warnings(&it.tags()).into_iter().filter(|_| sets_tag);
-            let tags = tags.map(|warning| format!("warning: {warning}")).collect();
-            [probe::warnings(&it, &self.dir, &keys, &response), tags].concat()
+            let allows = self.allow_warnings(&it).filter(|_| keys.contains(&"service"));
+            let others = tags.chain(allows.into_iter().flatten());
+            let others = others.map(|warning| format!("warning: {warning}")).collect();
+            [probe::warnings(&it, &self.dir, &keys, &response), others].concat()
         });
         warnings.iter().flatten().for_each(|it| note(it));
         ensure!(
@@ -83,6 +85,12 @@ impl<'a> Plan<'a> {
             overridden.join(", ")
         );
         Ok(())
+    }
+
+    /// Checks the allow lists of the services against the node's roster, if it has one.
+    fn allow_warnings(&self, settings: &Settings) -> Option<Vec<String>> {
+        let roster = Stored::read(&self.dir).ok().filter(Stored::is_home)?.roster?;
+        Some(settings.services().allow_warnings(&roster, UNIX_EPOCH.elapsed().ok()?.as_secs()))
     }
 
     /// Returns the changed keys that have no effect, because a layer of higher precedence (flag,

@@ -189,7 +189,11 @@ impl<'a> Reloader<'a> {
             warn!(peer = %peer.id, "the access lists now exclude a --bootstrap peer; the next start will fail");
         }
         let (denied, allowed) = (access.deny.len(), access.allow.as_ref().map(BTreeSet::len));
-        let (n_before, summary) = (self.node.view().entries.len(), access.to_string());
+        // These are the node's access lists. Without any, "everybody" would seem to describe the
+        // allow list of a service.
+        let has_lists = denied > 0 || allowed.is_some();
+        let summary = if has_lists { format!("; peers allowed: {access}") } else { String::new() };
+        let n_before = self.node.view().entries.len();
         self.node.set_access(access).await;
         let removed = n_before.saturating_sub(self.node.view().entries.len());
         self.change(&new, &changed).await;
@@ -198,10 +202,7 @@ impl<'a> Reloader<'a> {
         self.record().await;
         self.node.note_reload(ReloadEnd::Applied);
         let changed = (!changed.is_empty()).then(|| changed.join(", "));
-        info!(
-            event = "reloaded",
-            denied, allowed, removed, changed, "SIGHUP: reloaded; allowed: {summary}"
-        );
+        info!(event = "reloaded", denied, allowed, removed, changed, "SIGHUP: reloaded{summary}");
     }
 
     /// Applies a changed secret if the node already accepts it or knows that it was rotated out.

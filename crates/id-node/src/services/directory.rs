@@ -7,11 +7,11 @@ use id_proto::{
     PeerState, SignedAnnouncement,
     iroh_base::PublicKey,
     services::{
-        Health, Offer, Principal, ServiceName,
+        Health, Offer, Principal, ServiceName, unchecked,
         wire::{Instance, Refusal},
     },
 };
-use id_render::add_last_hosts;
+use id_render::{add_last_hosts, is_intermittent};
 
 use super::access::{self, Identity, is_same};
 use crate::membership::View;
@@ -111,19 +111,30 @@ impl Directory {
 
     /// Returns the services of live members, each with the state of its host. The services of missing
     /// members are included as unreachable, and so is a service whose hosts have all left.
-    pub(super) fn instances(&self) -> impl Iterator<Item = (Instance, PeerState)> {
+    pub(super) fn offers(&self) -> Vec<(PublicKey, Offer, PeerState)> {
         let offers = |it: &SignedAnnouncement, host: PeerState| {
             let (node, offers) = (it.node_id, Offer::all(&it.tags()).into_iter());
             offers.map(move |it| (node, Offer { health: it.health.on_host(host), ..it }, host))
         };
         let gone = |is_wanted: fn(PeerState) -> bool| {
             let gone = stated(&self.view, self.mono).filter(move |it| is_wanted(it.state));
+            let gone = gone.filter(|it| !is_intermittent(|key| it.entry.announcement.tag(key)));
             gone.flat_map(move |it| offers(&it.entry.announcement, it.state))
         };
         let live = self.live().flat_map(move |it| offers(it, PeerState::Here));
         let mut all = live.chain(gone(PeerState::is_missing)).collect();
         add_last_hosts(&mut all, gone(|it| it == PeerState::Left), |it| &it.1.name);
-        all.into_iter().map(|(node, offer, host)| {
+        all
+    }
+
+    /// Returns whether the live member `host` announces that `service` has no health check.
+    pub(super) fn is_unchecked(&self, host: PublicKey, service: &ServiceName) -> bool {
+        unchecked::contains(service, |key| self.get(host)?.tag(key))
+    }
+
+    /// Returns the [offers](Self::offers) with the names of their hosts.
+    pub(super) fn instances(&self) -> impl Iterator<Item = (Instance, PeerState)> {
+        self.offers().into_iter().map(|(node, offer, host)| {
             let Identity { name, invitation, .. } = self.identity(node);
             (Instance { offer, node, member: name, invitation }, host)
         })

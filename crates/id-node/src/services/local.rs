@@ -159,9 +159,11 @@ impl Handler {
 
     async fn list(&self, output: &mut Output<'_>) -> Result<()> {
         self.shared.await_hosts().await;
-        let Services { instances, doubt } = self.shared.listing();
+        let Services { instances, unchecked, doubt } = self.shared.listing();
         for (instance, reason) in instances {
-            write_message(output, &Listed::from(instance).with_reason(reason)).await?;
+            let is_unchecked = unchecked.contains(&(instance.node, instance.offer.name.clone()));
+            let listed = Listed::from(instance).with_reason(reason);
+            write_message(output, &(listed, is_unchecked)).await?;
         }
         doubt.map_or(Ok(()), |doubt| bail!(doubt))
     }

@@ -88,11 +88,16 @@ pub struct Stream {
 impl Stream {
     /// Reads a message. Not cancel safe.
     pub async fn read<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+        Ok(self.read_flagged().await?.0)
+    }
+
+    /// Reads a message and its flag. Not cancel safe.
+    pub async fn read_flagged<T: DeserializeOwned>(&mut self) -> io::Result<(T, bool)> {
         let body = match self.first.take() {
             Some(body) => body,
             None => self.channel.as_mut().ok_or(io::ErrorKind::NotConnected)?.read().await?,
         };
-        wire::decode(&body).ok_or_else(invalid)
+        wire::decode_flagged(&body).ok_or_else(invalid)
     }
 
     /// Sends `input`, and writes what arrives to `output`. After its last byte, drops `output` and

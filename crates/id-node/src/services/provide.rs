@@ -15,7 +15,7 @@ use iroh::{
     protocol::{AcceptError, ProtocolHandler},
 };
 use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::{
     MAX_CONNECTIONS, REVIEW_INTERVAL, Shared,
@@ -148,7 +148,15 @@ impl Backend {
         let address = admit()?;
         let connect =
             async { End::tcp(timeout(TIMEOUT, shared.connector.connect(&address)).await??) };
-        Ok((connect.await.map_err(|_| Refusal::Failing)?, slot))
+        let result = connect.await;
+        let error = result.as_ref().err().map(ToString::to_string);
+        let is_new = shared
+            .registry
+            .send_if_modified(|it| it.record_connection(service, &address, error.as_deref()));
+        if let Some(error) = error.filter(|_| is_new) {
+            warn!(event = "service_failing", %service, backend = %address, error, "connection failed");
+        }
+        Ok((result.map_err(|_| Refusal::Failing)?, slot))
     }
 
     /// Copies until both sides are done, or the caller is no longer allowed.

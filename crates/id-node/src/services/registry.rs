@@ -9,7 +9,7 @@ use std::{
 use id_proto::{
     Tags,
     iroh_base::PublicKey,
-    services::{Health, Principal, ServiceName, wire::Refusal},
+    services::{Health, Principal, ServiceName, unchecked, wire::Refusal},
 };
 
 use super::{
@@ -38,7 +38,7 @@ struct Service {
     /// The first result, or the last one that two consecutive checks have agreed on.
     verdict: Option<bool>,
     last: Option<bool>,
-    /// The error of the last failed check.
+    /// The error of the last failed check. Without a check, that of the last connection.
     error: Option<String>,
     /// Whether the service was declared at the node's start. It may then have been up before, and is
     /// not announced without a verdict.
@@ -89,10 +89,16 @@ impl Registry {
         self.services.get(name).is_some_and(|it| self.health(it) == Health::Failing)
     }
 
-    /// Returns each failing service with the error of its last check.
+    /// Returns the last error of each service that fails its check, or has none.
     pub(super) fn errors(&self) -> BTreeMap<ServiceName, String> {
-        let failing = self.services.iter().filter(|it| self.health(it.1) == Health::Failing);
-        failing.filter_map(|(name, it)| Some((name.clone(), it.error.clone()?))).collect()
+        let error = |it: &Service| match (self.health(it), it.error.as_ref()?) {
+            (Health::Failing, error) => Some(error.clone()),
+            (Health::Up, error) if it.spec.check == Check::None => {
+                Some(format!("the last connection failed: {error}"))
+            }
+            _ => None,
+        };
+        self.services.iter().filter_map(|(name, it)| Some((name.clone(), error(it)?))).collect()
     }
 
     pub(super) fn trigger(&self, name: &ServiceName) -> Option<Arc<Trigger>> {
@@ -139,6 +145,20 @@ impl Registry {
         }
     }
 
+    /// Records the result of a connection to the `backend` of a service, unless that has a check or
+    /// was replaced. Returns whether the result differs from the last one.
+    pub(super) fn record_connection(
+        &mut self,
+        name: &ServiceName,
+        backend: &Address,
+        error: Option<&str>,
+    ) -> bool {
+        let is_it = |it: &&mut Service| it.spec.check == Check::None && it.spec.backend == *backend;
+        let Some(service) = self.services.get_mut(name).filter(is_it) else { return false };
+        let error = error.map(|it| it.chars().take(MAX_ERROR_LEN).collect());
+        std::mem::replace(&mut service.error, error).is_some() != service.error.is_some()
+    }
+
     fn health(&self, service: &Service) -> Health {
         match service.verdict {
             _ if self.drained.contains(&service.spec.name) => Health::Draining,
@@ -155,7 +175,13 @@ impl Registry {
         let offers = self.services.values().filter(is_known);
         let offers = offers.flat_map(|it| it.spec.offer(self.health(it)).tags());
         let others = self.tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
-        Tags::new(others.chain(offers)).expect("the settings have passed `check_room`")
+        let tags: Vec<_> = others.chain(offers).collect();
+        let specs = self.services.values().map(|it| &it.spec);
+        let names = unchecked::value(specs.filter(|it| it.check == Check::None).map(|it| &it.name));
+        let marker = names.map(|it| (unchecked::TAG.to_owned(), it));
+        // `check_room` reserves nothing for the marker, so that full settings stay valid.
+        let marked = Tags::new(tags.iter().cloned().chain(marker));
+        marked.or_else(|_| Tags::new(tags)).expect("the settings have passed `check_room`")
     }
 
     /// Decides whether the member `caller` may have a connection, whatever the service's health.
@@ -264,6 +290,31 @@ mod tests {
         assert_eq!(registry.tags(), Tags::default());
         registry.record(&spec, Ok(()));
         assert_eq!(registry.tags().get("svc.web"), Some("up"));
+    }
+
+    #[test]
+    fn service_without_a_check_is_marked_and_keeps_its_last_error() {
+        let mut registry = Registry::default();
+        let Spec { name, backend, .. } = declare(&mut registry, "ssh=22,check=none");
+        let announced = "id.unchecked=ssh,svc.ssh=up,svc.ssh.port=22";
+        assert_eq!(registry.tags().to_string(), announced);
+        let changes = [None, Some("timed out"), Some("refused")]
+            .map(|error| registry.record_connection(&name, &backend, error));
+        assert_eq!(changes, [false, true, false]);
+        assert_eq!(registry.errors()[&name], "the last connection failed: refused");
+        assert_eq!(registry.tags().to_string(), announced);
+        assert!(registry.record_connection(&name, &backend, None) && registry.errors().is_empty());
+
+        declare(&mut registry, "ssh=22");
+        assert!(!registry.record_connection(&name, &backend, Some("refused")));
+        assert_eq!(registry.tags().get(unchecked::TAG), None);
+    }
+
+    #[test]
+    fn full_tags_omit_only_the_marker() {
+        let specs = (0..128).map(|n| format!("s{n}=1,check=none").parse().unwrap()).collect();
+        let tags = Registry::new(BTreeSet::new(), Config { specs, ..Config::default() }).tags();
+        assert_eq!((tags.iter().count(), tags.get(unchecked::TAG)), (256, None));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use id_proto::{
 use iroh_metrics::Registry;
 use tokio::time::sleep;
 
-use super::{JOIN_POLL, Shared, metrics::ServiceMetrics};
+use super::{JOIN_POLL, Shared, census::Census, metrics::ServiceMetrics};
 use crate::shown::Services;
 
 /// How long a listing waits for the missing hosts of services. Origin: `id-cli peers` waits as long
@@ -30,10 +30,14 @@ impl Reporter {
     pub(crate) fn register(&self, registry: &mut Registry) {
         if let Some(shared) = self.0.upgrade() {
             registry.register(Arc::new(ServiceMetrics::of(&shared)));
+            // In the public network, any stranger could announce services.
+            if shared.reader.responder().network.is_private() {
+                registry.register(Arc::new(Census::of(&shared.directory())));
+            }
         }
     }
 
-    /// Returns each failing service of this node with the error of its last check.
+    /// Returns the last error of each service of this node that fails its check, or has none.
     pub(crate) fn errors(&self) -> BTreeMap<ServiceName, String> {
         self.0.upgrade().map(|shared| shared.registry.borrow().errors()).unwrap_or_default()
     }
@@ -48,7 +52,7 @@ impl Reporter {
     /// See [`Shared::listing`].
     pub(crate) fn listing(&self) -> Services {
         let doubt = Some("this machine's node is shutting down".to_owned());
-        self.0.upgrade().map_or(Services { instances: Vec::new(), doubt }, |it| it.listing())
+        self.0.upgrade().map_or(Services { doubt, ..Services::default() }, |it| it.listing())
     }
 }
 
@@ -86,8 +90,11 @@ impl Shared {
             (instance, reason)
         };
         let doubt = self.reader.responder().doubt_about(&directory.view, is_host);
+        let instances: Vec<_> = directory.instances().map(with_reason).collect();
+        let keys = instances.iter().map(|(it, _)| (it.node, it.offer.name.clone()));
         Services {
-            instances: directory.instances().map(with_reason).collect(),
+            unchecked: keys.filter(|(host, name)| directory.is_unchecked(*host, name)).collect(),
+            instances,
             doubt: doubt.map(|standing| format!("this machine's node is {standing}")),
         }
     }

@@ -136,7 +136,8 @@ pub enum Response {
 }
 
 /// A response to [`Request::List`]. Earlier releases read only the [`Response`], and know no
-/// [`Health::Unreachable`], so the health and its reason follow it.
+/// [`Health::Unreachable`], so the health and its reason follow it. The message's
+/// [flag](decode_flagged) marks an instance as [unchecked](super::unchecked).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed(
     Response,

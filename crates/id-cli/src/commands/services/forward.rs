@@ -9,17 +9,18 @@ use std::{
 use anyhow::Result;
 use id_client::id_proto::services::{
     Principal, ServiceName,
-    wire::{Refusal, Request, Response},
+    wire::{Instance, Refusal, Request, Response},
 };
 use id_render::sanitize;
 use tokio::time::sleep;
 
-use super::Call;
+use super::{Call, failure};
 use crate::{
     cli::LocalArgs,
     commands::node_state::with_dial_advice,
     context::CommandContext,
     exit::{CliError, Exit},
+    known::is_called,
     stderr,
 };
 
@@ -48,7 +49,7 @@ pub(super) async fn run(
     };
     writeln!(stdout(), "listening: {addr}")?;
     loop {
-        print_warnings(&mut call, hosts, ctx).await?;
+        print_warnings(&mut call, (service, hosts), ctx, local).await?;
         stderr::warning("this machine's node has closed the port; waiting for it");
         call = loop {
             sleep(POLL_INTERVAL).await;
@@ -71,7 +72,12 @@ pub(super) async fn run(
 }
 
 /// Prints the node's refusals until it closes the connection.
-async fn print_warnings(call: &mut Call, hosts: &[Principal], ctx: &CommandContext) -> Result<()> {
+async fn print_warnings(
+    call: &mut Call,
+    (service, hosts): (&ServiceName, &[Principal]),
+    ctx: &CommandContext,
+    local: &LocalArgs,
+) -> Result<()> {
     let mut last: Option<(Refusal, Instant)> = None;
     while let Ok(response) = call.next().await {
         let Response::Refused(refusal) = response else { return Err(call.unexpected(response)) };
@@ -84,6 +90,14 @@ async fn print_warnings(call: &mut Call, hosts: &[Principal], ctx: &CommandConte
             let mut error = CliError { hint: None, ..call.refused(refusal) };
             if refusal == Refusal::Unreachable {
                 error = with_dial_advice(error, |_| false, ctx).await;
+            } else if refusal == Refusal::Failing {
+                error = failure::with_cause(
+                    error,
+                    |it| it.offer.name == *service && is_on(it, hosts),
+                    ctx,
+                    local,
+                )
+                .await;
             }
             let hint = error.hint.map(|it| format!("; {it}")).unwrap_or_default();
             stderr::warning(&format!("{}{hint}", error.message));
@@ -91,4 +105,14 @@ async fn print_warnings(call: &mut Call, hosts: &[Principal], ctx: &CommandConte
         }
     }
     Ok(())
+}
+
+/// Returns whether `hosts` may select the host of `instance`. Only the node resolves groups.
+fn is_on(instance: &Instance, hosts: &[Principal]) -> bool {
+    let (id, name) = (instance.node.to_string(), instance.member.as_deref());
+    let may_select = |host: &Principal| match host {
+        Principal::Node(_) | Principal::Member(_) => is_called(&id, name, &host.to_string()),
+        _ => true,
+    };
+    hosts.is_empty() || hosts.iter().any(may_select)
 }

@@ -34,7 +34,7 @@ pub(crate) fn services(world: &mut World) -> Result<Finding> {
         manual::SERVICES.commands()?;
     let (_server, mut client) = (cellar.start_node("id-node init office")?, cellar.invite(laptop)?);
     cellar.expect(&offer, 0, &["service: applied"])?;
-    laptop.eventually(&list, &["ssh", "cellar", "22", "up"])?;
+    laptop.eventually(&list, &["ssh", "cellar", "22", "unchecked"])?;
     laptop.eventually(&list, &["web", "cellar", "8080", "up"])?;
     laptop.expect(&format!("echo 'echo $SSH_CONNECTION' | {ssh}"), 0, &["127.0.0.1 22"])?;
     let _forward = laptop.start(&forward, "listening: 127.0.0.1:8000")?;

@@ -90,7 +90,8 @@ impl View {
     }
 
     /// Returns the last announcement of a gone peer, or of a peer of an earlier run.
-    pub(crate) fn last_announcement(&self, peer: &PublicKey) -> Option<&SignedAnnouncement> {
+    #[doc(hidden)]
+    pub fn last_announcement(&self, peer: &PublicKey) -> Option<&SignedAnnouncement> {
         let is_known =
             |it: RecordState| it.is_gone() || it.is_retired() || it == RecordState::Undecided;
         self.records().get_if(peer, is_known).map(|it| &it.entry().announcement)
