@@ -6,6 +6,7 @@
 mod connections;
 mod documents;
 mod events;
+mod expectation;
 mod guard;
 mod local;
 mod metrics;
@@ -114,7 +115,7 @@ impl ServerState {
         self.reader.responder()
     }
 
-    /// Returns each failing service of this node with the error of its last check.
+    /// Returns the last error of each service of this node that fails its check, or has none.
     fn check_errors(&self) -> BTreeMap<ServiceName, String> {
         #[cfg(feature = "program")]
         if let Some(services) = self.services.get() {

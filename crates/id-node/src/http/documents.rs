@@ -137,16 +137,22 @@ const TOOL: Tool = Tool { name: env!("CARGO_PKG_NAME"), version: crate::VERSION 
 
 /// Returns the node's current view as a document, with its tags and gone peers.
 pub(in crate::http) fn listing(node: &ServerState) -> (Document, Extras) {
+    let view = node.responder().view.borrow().clone();
+    listing_of(node, &view)
+}
+
+/// Returns `view` as a document, with its tags and gone peers.
+pub(in crate::http) fn listing_of(node: &ServerState, view: &View) -> (Document, Extras) {
     let responder = node.responder();
-    let (view, now) = (responder.view.borrow().clone(), responder.clock.now().mono);
+    let now = responder.clock.now().mono;
     let header = Header::new(TOOL, &responder.network, SystemTime::now());
-    let (tree, routes) = (Introductions::of(&view), responder.peer_routes());
+    let (tree, routes) = (Introductions::of(view), responder.peer_routes());
     let peer = |entry: &Arc<Entry>| {
         let route = routes.get(&entry.node_id());
         peer(entry, &tree, now).routed(route.copied())
     };
     let mut peers: Vec<Peer> = view.entries.iter().map(peer).collect();
-    let own = own(&view);
+    let own = own(view);
     let at = peers.partition_point(|peer| peer.node_id < own.node_id);
     peers.insert(at, own);
     let mut document = Document::new(header, crawl(node, now), peers, None);
@@ -154,14 +160,14 @@ pub(in crate::http) fn listing(node: &ServerState) -> (Document, Extras) {
     let announcements = view.entries.iter().map(|entry| &entry.announcement);
     let mut extras = Extras::of_announcements(announcements.chain([&view.own]));
     extras.reach = Some(document.reach_of_node(false));
-    extras.absence = Some(Absence::of(stated(&view, now), SystemTime::now()));
+    extras.absence = Some(Absence::of(stated(view, now), SystemTime::now()));
     extras.own = Some(view.own.node_id.to_string());
     extras.choose_ips(&document, &responder.routes.direct());
     if let Some(roster) = responder.roster() {
         let now = responder.clock.now().unix.as_secs();
         extras.mark_unlisted(&document, |id| roster.member(id, now).is_some());
     }
-    if let Some(doubt) = responder.doubt(&view) {
+    if let Some(doubt) = responder.doubt(view) {
         extras.distrust(&mut document, doubt.state.as_str());
     }
     (document, extras)

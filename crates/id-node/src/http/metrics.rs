@@ -1,7 +1,9 @@
 //! `/metrics`: the node's and iroh's metrics in OpenMetrics format.
 //!
-//! The node's metrics are computed from the view on each request. Labels have a small, fixed set of
-//! values and never identify a peer.
+//! The node's metrics are computed from the view on each request. Labels have a bounded set of
+//! values, and only those of [`members`] identify a peer.
+
+mod members;
 
 use std::{
     sync::{
@@ -20,6 +22,7 @@ use id_discovery::daemon::{n_tasks, stated};
 use id_proto::PeerState;
 use iroh_metrics::{Counter, EncodeLabelSet, Family, Gauge, MetricsGroup, MetricsSource, Registry};
 
+use self::members::MemberMetrics;
 use super::ServerState;
 use crate::{
     StandingState,
@@ -33,6 +36,7 @@ pub(super) async fn metrics(State(node): State<Arc<ServerState>>) -> Response {
     let mut registry = Registry::default();
     registry.register_all(node.endpoint.metrics());
     registry.register(Arc::new(IdMetrics::of(&node)));
+    registry.register(Arc::new(MemberMetrics::of(&node.responder())));
     registry.register(Arc::new(ProcessMetrics::of(&node)));
     #[cfg(feature = "program")]
     node.services.get().inspect(|it| it.register(&mut registry));

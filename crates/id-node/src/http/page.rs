@@ -19,7 +19,7 @@ mod services;
 #[cfg(test)]
 mod tests;
 
-use id_proto::DEFAULT_TOPIC;
+use id_proto::{DEFAULT_TOPIC, services::Principal};
 use id_render::{Document, Extras, sanitize};
 use maud::{DOCTYPE, Markup, html};
 
@@ -31,6 +31,7 @@ use self::{
     query::{Query, View},
     services::Services,
 };
+use super::expectation::Expectation;
 use crate::Standing;
 
 /// Path of the page.
@@ -68,6 +69,9 @@ struct Context<'a> {
     services: &'a Services<'a>,
     /// The roster, if the network has one.
     members: Option<&'a Members>,
+    expectation: Expectation<'a>,
+    /// Whether this node uses the DHT, and gets no response from it.
+    is_dht_silent: bool,
     /// This node's standing.
     standing: &'a Standing,
     /// Advice on getting a working hub. Set if the network has hubs, but none relays for this node.
@@ -92,6 +96,17 @@ impl Context<'_> {
 
     fn view(&self) -> View {
         self.views().find(|view| *view == self.query.view).unwrap_or_default()
+    }
+
+    /// Returns the word that denotes a machine in a suggested command: its name, if the roster
+    /// vouches for that and a shell takes it literally, or else its id.
+    fn argument<'b>(&'b self, node_id: &'b str) -> &'b str {
+        let is_plain = |name: &&str| {
+            name.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+                && matches!(name.parse(), Ok(Principal::Member(_)))
+        };
+        self.expectation.vouched_name(node_id).filter(is_plain).unwrap_or(node_id)
     }
 }
 
@@ -146,7 +161,7 @@ fn peers(cx: &Context<'_>) -> Markup {
                 button #pause type="button" aria-pressed="false" { "pause" }
             }
             @match (cx.view(), cx.members) {
-                (View::Services, _) => (cx.services.render(&cx.query.search)),
+                (View::Services, _) => (cx.services.render(cx)),
                 (View::Members, Some(members)) => (members.render(cx)),
                 _ => {
                     @if found.is_gone_first { (rows::gone(cx, &found, columns)) }

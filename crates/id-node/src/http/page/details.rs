@@ -1,12 +1,12 @@
 //! The page of one machine: all its tags and addresses, and its recent events.
 
 use id_render::{
-    Peer, sanitize,
+    Peer, health_word, sanitize,
     text::{millis, number, short_id},
 };
 use maud::{Markup, html};
 
-use super::{Context, PATH, frame, machine::Machine, members::ABSENT, rows, services::mark};
+use super::{Context, PATH, frame, machine::Machine, rows, services::mark};
 use crate::http::events::PastEvent;
 
 /// Renders the page, or a hint if the machine is unknown.
@@ -26,11 +26,11 @@ pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Mar
             dl {
                 dt { "status" } dd.status.(machine.kind.as_str()) { (machine.status) }
                 dt { "seen" } dd { (machine.seen) }
-                @if let Some(gone) = gone.filter(|it| it.state != ABSENT) { dt { "since" } dd { (gone.since) } }
+                @if let Some(gone) = gone.filter(|it| !it.since.is_empty()) { dt { "since" } dd { (gone.since) } }
                 @if let Some(members) = cx.members { dt { "kind" } dd { (members.kind(node_id)) } }
                 @if !machine.services.is_empty() { dt { "services" } }
-                @for offer in &machine.services {
-                    dd { (mark(offer.health, &html! { (offer.name) })) ", port " (offer.port) ", " (offer.health.as_str())
+                @for (offer, is_unchecked) in &machine.services {
+                    dd { (mark(offer.health, *is_unchecked, &html! { (offer.name) })) ", port " (offer.port) ", " (health_word(offer.health, *is_unchecked))
                         @let service = cx.services.all().iter().find(|it| it.name == offer.name && node_id == cx.own);
                         @if let Some(error) = service.and_then(|it| it.error()) { ": " bdi { (error) } }
                     }

@@ -9,7 +9,8 @@ use std::{
 use super::{Context, Members, Services, full, query::Query};
 use crate::http::{
     ServerState,
-    documents::{listing, respond},
+    documents::{listing_of, respond},
+    expectation::Expectation,
 };
 use axum::{
     extract::{Path, RawQuery, State},
@@ -82,7 +83,8 @@ fn version(node: &ServerState) -> String {
     let roster = responder.roster().map_or(0, |it| it.size());
     let (events, standing) = (node.journal.newest(), responder.standing().state.as_str());
     let lacks_hub = u8::from(responder.hub_fault().is_some());
-    format!("{events}-{own}-{roster}-{standing}-{lacks_hub}-{}", step / AGE_STEP_SECS)
+    let lacks_dht = u8::from(responder.channels.is_dht_silent());
+    format!("{events}-{own}-{roster}-{standing}-{lacks_hub}{lacks_dht}-{}", step / AGE_STEP_SECS)
 }
 
 async fn render_page(
@@ -94,12 +96,13 @@ async fn render_page(
     let mut response = respond(node, "text/html; charset=utf-8", move |node| {
         // Read first, so that a change during the rendering causes another.
         let version = version(node);
-        let ((document, mut extras), responder) = (listing(node), node.responder());
+        let responder = node.responder();
         let (view, now) = (responder.view.borrow().clone(), responder.clock.now().unix.as_secs());
         let members = responder.roster().map(|roster| Members { roster, now });
-        if let Some(members) = &members {
-            members.add_absent(&view, &document, &mut extras);
-        }
+        let roster = members.as_ref().map(|it| (&it.roster, now));
+        let expectation = Expectation::new(responder.network.is_private(), roster);
+        let (document, mut extras) = listing_of(node, &view);
+        expectation.add_absent(&view, extras.absence.get_or_insert_default());
         let own = &responder.me.to_string();
         let hub_advice = responder.hub_fault();
         let cx = Context {
@@ -107,6 +110,8 @@ async fn render_page(
             extras: &extras,
             services: &Services::of(&document, &extras).with_errors(own, node.check_errors()),
             members: members.as_ref(),
+            expectation,
+            is_dht_silent: responder.channels.is_dht_silent(),
             standing: &responder.standing(),
             hub_advice: hub_advice.as_deref(),
             own,

@@ -1,7 +1,7 @@
 //! The first line of the page, which says whether everything is well.
 
 use id_proto::services::Health;
-use id_render::sanitize;
+use id_render::{Peer, is_intermittent, sanitize};
 use maud::{Markup, html};
 
 use super::{
@@ -11,7 +11,10 @@ use super::{
     rows,
     services::{Service, mark},
 };
-use crate::{Standing, StandingState};
+use crate::{
+    Standing, StandingState,
+    http::expectation::{ABSENT, Expectation},
+};
 
 /// Machines and services that are named; the rest is counted. Origin: a line of 1,280 pixels.
 const N_NAMED: usize = 5;
@@ -26,18 +29,28 @@ pub(super) struct Trouble<'a> {
     is_cut_off: bool,
     /// How to get a working hub. A node that is cut off reaches none, and says that instead.
     hub_advice: Option<&'a str>,
-    /// The machines that are missing or don't respond.
+    /// Whether the node lists no peer, and the DHT, which might name one, does not respond.
+    lacks_dht: bool,
+    /// The machines that are missed or don't respond.
     machines: Vec<Machine<'a>>,
     /// The services with an instance that is not up, the worst first.
     services: Vec<&'a Service<'a>>,
+    /// The other services whose last connection has failed on this node, which has no check for them.
+    refusing: Vec<&'a Service<'a>>,
 }
 
 impl<'a> Trouble<'a> {
     pub(super) fn of(cx: &Context<'a>) -> Self {
-        let Context { document, extras, .. } = *cx;
+        let Context { document, extras, expectation, .. } = *cx;
         let gone = extras.absence.iter().flat_map(|it| &it.gone);
-        let gone = gone.filter(|it| it.is_missing()).map(|it| Machine::gone(it, extras));
-        let silent = document.peers.iter().filter(|it| !it.is_up(extras));
+        let gone = gone.filter(|it| expectation.is_down(it)).map(|it| Machine::gone(it, extras));
+        let is_expected = |peer: &&Peer| {
+            let tag = |key: &str| extras.tags_of(peer)?.get(key).map(String::as_str);
+            !matches!(expectation, Expectation::Public) && !is_intermittent(tag)
+        };
+        let silent = document.peers.iter().filter(|it| !it.is_up(extras)).filter(is_expected);
+        let (up, services): (Vec<_>, _) =
+            cx.services.all().iter().partition(|it| it.worst() == Health::Up);
         let is_well = matches!(cx.standing.state, StandingState::Member | StandingState::Alone);
         let mut machines: Vec<_> =
             gone.chain(silent.map(|it| Machine::present(it, extras))).collect();
@@ -51,12 +64,15 @@ impl<'a> Trouble<'a> {
             standing: (!is_well).then_some(cx.standing),
             is_cut_off,
             hub_advice: cx.hub_advice.filter(|_| !is_cut_off),
+            lacks_dht: cx.is_dht_silent && document.peers.len() <= 1,
             machines,
-            services: cx.services.all().iter().filter(|it| it.worst() != Health::Up).collect(),
+            services,
+            refusing: up.into_iter().filter(|it| it.error().is_some()).collect(),
         }
     }
 
-    /// Returns whether something needs attention. Joining and draining are intended.
+    /// Returns whether something needs attention. Joining and draining are intended, a LAN needs no
+    /// DHT, and a failed connection may be long past.
     pub(super) fn is_fault(&self) -> bool {
         self.standing.is_some_and(|it| it.state.is_fault())
             || self.hub_advice.is_some()
@@ -65,7 +81,8 @@ impl<'a> Trouble<'a> {
     }
 
     pub(super) fn render(&self, cx: &Context<'_>) -> Markup {
-        let Self { standing, is_cut_off, hub_advice, machines, services } = self;
+        let Self { standing, is_cut_off, hub_advice, lacks_dht, machines, services, refusing } =
+            self;
         let verdict = |service: &Service<'_>| match service.is_down() {
             _ if *is_cut_off && service.has_unreachable() => OUT_OF_REACH,
             true => "down",
@@ -74,14 +91,20 @@ impl<'a> Trouble<'a> {
         let is_well = standing.is_none()
             && hub_advice.is_none()
             && machines.is_empty()
-            && services.is_empty();
+            && services.is_empty()
+            && refusing.is_empty()
+            && !lacks_dht;
+        let n_unchecked = cx.services.all().iter().filter(|it| it.has_unchecked()).count();
+        let n_up = cx.document.presence_counts(cx.extras).up;
         html! {
             div #health .fault[self.is_fault()] .well[is_well] .cut-off[*is_cut_off] {
                 @if is_well {
                     p {
-                        strong { "All is well:" } " " (count(cx.document.peers.len(), "machine"))
-                        @if let n @ 1.. = cx.services.all().len() { " and " (count(n, "service")) }
-                        " up."
+                        strong { "All is well:" } " " (count(n_up, "machine"))
+                        @if let n @ 1.. = cx.services.all().len() - n_unchecked { " and " (count(n, "service")) }
+                        " up"
+                        @if n_unchecked > 0 { ", " (count(n_unchecked, "service")) " unchecked" }
+                        "."
                     }
                 }
                 @if let Some(standing) = standing {
@@ -89,6 +112,12 @@ impl<'a> Trouble<'a> {
                         strong { "This node is " (standing.state.as_str()) ":" } " " (with_code(&standing.cause))
                         @if let Some(advice) = &standing.advice { "; " (with_code(advice)) }
                         ". "
+                    }
+                }
+                @if *lacks_dht {
+                    p #dht.unknown {
+                        strong { "The DHT does not respond:" } " this node cannot find peers through it, so others may be running; "
+                        code { "id-cli doctor" } " says why. "
                     }
                 }
                 @if !machines.is_empty() {
@@ -100,6 +129,11 @@ impl<'a> Trouble<'a> {
                             @if machine.kind != Kind::OutOfReach { " (" (machine.status) ")" }
                         }
                         (rest(machines.len())) ". "
+                        // `forget` leaves a member on the roster, where it counts as absent.
+                        @if let Some(absent) = machines.iter().find(|it| it.status == ABSENT) {
+                            "If " bdi { (absent.label()) } " is gone for good, "
+                            code { "id-cli revoke " (cx.argument(absent.node_id)) } " on an operator removes it. "
+                        }
                     }
                 }
                 @if let Some(advice) = hub_advice {
@@ -107,6 +141,11 @@ impl<'a> Trouble<'a> {
                 }
                 @for word in ["down", "degraded", OUT_OF_REACH] {
                     (group(word, &services.iter().copied().filter(|it| verdict(it) == word).collect::<Vec<_>>()))
+                }
+                @for service in refusing.iter().take(N_NAMED) {
+                    p.unknown {
+                        strong { (service.name) " is unchecked:" } " on this machine, " bdi { (service.error().unwrap_or_default()) } ". "
+                    }
                 }
             }
         }
@@ -121,7 +160,7 @@ fn group(word: &str, services: &[&Service<'_>]) -> Markup {
                 strong { a #(word.replace(' ', "-")) href=(View::Services.url()) { (count(services.len(), "service")) " " (word) } ":" }
                 @for (i, service) in services.iter().take(N_NAMED).enumerate() {
                     @if i > 0 { "," } " "
-                    (mark(service.worst(), &html! { (service.name) " " (service.n_up()) "/" (service.n_all()) " up" }))
+                    (mark(service.worst(), false, &html! { (service.name) " " (service.n_up()) "/" (service.n_all()) " up" }))
                     @if let Some(error) = service.error() { " (here: " bdi { (error) } ")" }
                 }
                 (rest(services.len())) ". "

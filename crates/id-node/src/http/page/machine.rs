@@ -17,7 +17,8 @@ pub(super) struct Machine<'a> {
     /// The time since its last sign of life.
     pub(super) seen: String,
     pub(super) is_hub: bool,
-    pub(super) services: Vec<Offer>,
+    /// Each service, and whether it has no health check.
+    pub(super) services: Vec<(Offer, bool)>,
     pub(super) blob_count: Option<u64>,
     pub(super) version: Option<Cow<'a, str>>,
     /// All tags, for the search.
@@ -51,7 +52,7 @@ impl<'a> Machine<'a> {
             kind: if peer.is_up(extras) { Kind::Up } else { Kind::NotReached },
             seen: peer.seen(extras),
             is_hub: extras.is_hub(peer),
-            services: extras.services_of(peer),
+            services: services_of(peer, extras),
             version: peer.shown_version().map(sanitize::text),
             tags: extras.tags_text(peer).as_deref().map(sanitized),
             tags_summary: extras.tags_summary(peer).as_deref().map(sanitized),
@@ -73,7 +74,7 @@ impl<'a> Machine<'a> {
             },
             seen: peer.seen(extras),
             is_hub: peer.is_hub(),
-            services: peer.services(),
+            services: peer.services().into_iter().map(|it| (it, false)).collect(),
             version: peer.shown_version().map(sanitize::text),
             tags: peer.tags_text().as_deref().map(sanitized),
             tags_summary: peer.tags_summary().as_deref().map(sanitized),
@@ -98,6 +99,15 @@ impl Kind {
             Self::Left => "left",
         }
     }
+}
+
+/// Returns each service of a live peer, and whether it has no health check.
+pub(super) fn services_of(peer: &Peer, extras: &Extras) -> Vec<(Offer, bool)> {
+    let marked = |offer: Offer| {
+        let is_unchecked = extras.is_unchecked(peer, &offer.name);
+        (offer, is_unchecked)
+    };
+    extras.services_of(peer).into_iter().map(marked).collect()
 }
 
 /// Returns the sanitized name, or `None` if it is blank.

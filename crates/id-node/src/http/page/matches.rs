@@ -6,6 +6,7 @@ use id_render::{GonePeer, Peer};
 use super::{
     Context, MAX_ROWS, duplicates::NameCounts, machine::Machine, order::Sort, query::Query,
 };
+use crate::http::expectation::Expectation;
 
 /// Number of gone peers shown by default. Origin: a guess; half a screen.
 const N_GONE: usize = 10;
@@ -17,6 +18,8 @@ pub(super) struct Matches<'a> {
     gone: Vec<&'a GonePeer>,
     /// Whether the gone peers precede the live ones. Those that have left yield to a failing host.
     pub(super) is_gone_first: bool,
+    /// The number of gone peers that are shown by default.
+    gone_limit: usize,
     /// The names of all live peers, including those that don't match.
     pub(super) names: NameCounts,
     /// The query, with its page number clamped to the last page.
@@ -50,11 +53,16 @@ impl<'a> Matches<'a> {
             let by_state = (a.state == "left").cmp(&(b.state == "left"));
             by_state.then(age(a).total_cmp(&age(b))).then_with(|| a.name.cmp(&b.name))
         });
-        let is_gone_first = gone.first().is_some_and(|it| it.is_missing())
-            || !present.first().is_some_and(|it| is_failing(it));
+        // Strangers that have come and gone are only counted, unless the reader asks for them.
+        let are_strangers = is_all && matches!(cx.expectation, Expectation::Public);
+        let gone_limit = if are_strangers { 0 } else { N_GONE };
+        let is_gone_first = !are_strangers
+            && (gone.first().is_some_and(|it| it.is_missing())
+                || !present.first().is_some_and(|it| is_failing(it)));
         let page = query.page.min(present.len().saturating_sub(1) / MAX_ROWS);
         let names = NameCounts::of(&document.peers);
-        Self { present, gone, is_gone_first, names, query: Query { page, ..(*query).clone() } }
+        let query = Query { page, ..(*query).clone() };
+        Self { present, gone, is_gone_first, gone_limit, names, query }
     }
 
     /// Returns the number of matches on all pages.
@@ -77,13 +85,13 @@ impl<'a> Matches<'a> {
 
     /// Returns the gone peers to show: lost ones before those that left, most recent first.
     pub(super) fn gone(&self) -> &[&'a GonePeer] {
-        let n = if self.query.all_gone { self.n_gone() } else { N_GONE };
+        let n = if self.query.all_gone { self.n_gone() } else { self.gone_limit };
         &self.gone[..n.min(self.n_gone())]
     }
 
     /// Returns whether the default view omits some gone peers.
     pub(super) fn has_more_gone(&self) -> bool {
-        self.n_gone() > N_GONE
+        self.n_gone() > self.gone_limit
     }
 
     /// Returns the index of this page's first peer.

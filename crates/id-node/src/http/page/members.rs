@@ -1,10 +1,10 @@
-//! The roster's part of the page: the members view, and members that no table of the node lists.
+//! The members view: the roster's members and invitations.
 
 use std::collections::{HashMap, HashSet};
 
 use id_proto::iroh_base::PublicKey;
 use id_render::{
-    Document, Extras, GonePeer, sanitize,
+    sanitize,
     text::{short_duration, short_id},
 };
 use maud::{Markup, html};
@@ -17,12 +17,8 @@ use super::{
 };
 use crate::{
     StandingState,
-    membership::View,
     roster::{Invite, InviteState, Roster},
 };
-
-/// The state of a member without any known announcement.
-pub(super) const ABSENT: &str = "absent";
 
 /// A roster at one time.
 #[derive(Debug)]
@@ -45,26 +41,6 @@ struct Row<'a> {
 }
 
 impl Members {
-    /// Adds to the gone peers the members that the node has forgotten or never met.
-    pub(super) fn add_absent(&self, view: &View, document: &Document, extras: &mut Extras) {
-        let gone = &mut extras.absence.get_or_insert_default().gone;
-        let present = document.peers.iter().map(|it| &it.node_id);
-        let listed: HashSet<_> =
-            present.chain(gone.iter().map(|it| &it.node_id)).cloned().collect();
-        let members = self.roster.members(self.now).filter(|(id, _)| !view.is_excused(id));
-        let absent = members.map(|(id, member)| GonePeer {
-            node_id: id.to_string(),
-            name: member.name.clone(),
-            state: ABSENT,
-            since: String::new(),
-            gone_secs: f64::INFINITY,
-            addrs: Vec::new(),
-            agent: UNKNOWN.to_owned(),
-            tags: Default::default(),
-        });
-        gone.extend(absent.filter(|it| !listed.contains(&it.node_id)));
-    }
-
     /// Returns `operator`, `member`, `ephemeral` or `unlisted`.
     pub(super) fn kind(&self, node_id: &str) -> &'static str {
         let role = node_id.parse().ok().and_then(|id| self.roster.role(&id, self.now));

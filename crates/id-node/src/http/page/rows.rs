@@ -106,10 +106,8 @@ pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> M
         @for name in columns.shown().skip(1).map(Column::as_str) { th.(name) scope="col" role="columnheader" { (name) } }
     };
     html! {
-        @if found.n_gone() > 0 {
-            (table("gone", "Peers that are gone", &headings, rows))
-            @if found.has_more_gone() { (more_gone(found)) }
-        }
+        @if !found.gone().is_empty() { (table("gone", "Peers that are gone", &headings, rows)) }
+        @if found.has_more_gone() { (more_gone(found)) }
     }
 }
 
@@ -180,7 +178,7 @@ fn row(machine: &Machine<'_>, columns: Columns, is_own: bool, warning: Option<&s
             td role="cell" { (machine.seen) }
             @if columns.services {
                 td.marks role="cell" {
-                    @for offer in &machine.services { (mark(offer.health, &html! { (offer.name) })) " " }
+                    @for (offer, is_unchecked) in &machine.services { (mark(offer.health, *is_unchecked, &html! { (offer.name) })) " " }
                 }
             }
             @if columns.tags {

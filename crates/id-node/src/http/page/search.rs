@@ -1,6 +1,6 @@
 //! The search box and its matching.
 
-use id_render::sanitize;
+use id_render::{health_word, sanitize};
 use maud::{Markup, html};
 
 use super::{
@@ -63,7 +63,9 @@ fn texts<'a>(machine: &'a Machine<'_>) -> impl Iterator<Item = &'a str> {
         machine.version.as_deref(),
         machine.tags.as_deref(),
     ];
-    seen.into_iter().flatten().chain(machine.services.iter().map(|it| it.health.as_str()))
+    seen.into_iter()
+        .flatten()
+        .chain(machine.services.iter().map(|it| health_word(it.0.health, it.1)))
 }
 
 fn joined<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use id_proto::services::{Health, Offer, ServiceName};
-use id_render::{Document, Extras, add_last_hosts, health_symbol, sanitize};
+use id_render::{Document, Extras, add_last_hosts, health_symbol, health_word, sanitize};
 use maud::{Markup, html};
 
-use super::{rows, search::Search};
+use super::{Context, machine::services_of, rows, search::Search};
 
 /// Maximum rows. Origin: a guess; ten times what a small fleet runs. The search finds the others.
 const MAX_SERVICES: usize = 1000;
@@ -33,7 +33,8 @@ struct Instance<'a> {
     host: Option<&'a str>,
     port: u16,
     health: Health,
-    /// The error of its check, which only its own node knows.
+    is_unchecked: bool,
+    /// The error of its check, or else of its last connection, which only its own node knows.
     error: Option<String>,
 }
 
@@ -43,16 +44,18 @@ impl<'a> Services<'a> {
         if !document.header.network.private {
             return Self::default();
         }
-        let on = |node_id: &'a str, host: &'a Option<String>, offers: Vec<Offer>| {
-            offers.into_iter().map(move |Offer { name, port, health }| {
-                (name, Instance { node_id, host: host.as_deref(), port, health, error: None })
+        let on = |node_id: &'a str, host: &'a Option<String>, offers: Vec<(Offer, bool)>| {
+            let host = host.as_deref();
+            offers.into_iter().map(move |(Offer { name, port, health }, is_unchecked)| {
+                (name, Instance { node_id, host, port, health, is_unchecked, error: None })
             })
         };
+        let unmarked = |offers: Vec<Offer>| offers.into_iter().map(|it| (it, false)).collect();
         let live =
-            document.peers.iter().flat_map(|it| on(&it.node_id, &it.name, extras.services_of(it)));
+            document.peers.iter().flat_map(|it| on(&it.node_id, &it.name, services_of(it, extras)));
         let gone = || extras.absence.iter().flat_map(|it| &it.gone);
-        let missing = gone().flat_map(|it| on(&it.node_id, &it.name, it.services()));
-        let left = gone().flat_map(|it| on(&it.node_id, &it.name, it.left_services()));
+        let missing = gone().flat_map(|it| on(&it.node_id, &it.name, unmarked(it.services())));
+        let left = gone().flat_map(|it| on(&it.node_id, &it.name, unmarked(it.left_services())));
         let mut all = live.chain(missing).collect();
         add_last_hosts(&mut all, left, |it| &it.0);
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
@@ -60,7 +63,7 @@ impl<'a> Services<'a> {
             by_name.entry(name).or_default().push(instance);
         }
         let service = |(name, mut instances): (_, Vec<Instance<'a>>)| {
-            instances.sort_by_key(|it| (rank(it.health), it.host));
+            instances.sort_by_key(|it| (rank(it.health), !it.is_unchecked, it.host));
             Service { name, instances }
         };
         let mut services: Vec<_> = by_name.into_iter().map(service).collect();
@@ -68,14 +71,16 @@ impl<'a> Services<'a> {
         Self(services)
     }
 
-    /// Adds the errors of the checks of this node, whose id is `own`.
+    /// Adds the errors of the services of this node, whose id is `own`.
     pub(super) fn with_errors(
         mut self,
         own: &str,
         mut errors: BTreeMap<ServiceName, String>,
     ) -> Self {
         for Service { name, instances } in &mut self.0 {
-            let is_it = |it: &&mut Instance<'_>| it.node_id == own && it.health == Health::Failing;
+            let is_it = |it: &&mut Instance<'_>| {
+                it.node_id == own && (it.health == Health::Failing || it.is_unchecked)
+            };
             if let Some(instance) = instances.iter_mut().find(is_it) {
                 instance.error = errors.remove(name).map(|it| sanitize::text(&it).into_owned());
             }
@@ -87,10 +92,11 @@ impl<'a> Services<'a> {
         &self.0
     }
 
-    pub(super) fn render(&self, search: &Search) -> Markup {
+    pub(super) fn render(&self, cx: &Context<'_>) -> Markup {
+        let search = &cx.query.search;
         let found: Vec<_> = self.0.iter().filter(|it| it.is_found(search)).collect();
         let headings = rows::headings(&["service", "up", "instances", "reach it at localhost"]);
-        let rows = found.iter().take(MAX_SERVICES).map(|it| it.row());
+        let rows = found.iter().take(MAX_SERVICES).map(|it| it.row(cx));
         html! {
             @if !found.is_empty() { (rows::table("services", "Services", &headings, rows)) }
             @if found.len() > MAX_SERVICES {
@@ -109,6 +115,11 @@ impl Service<'_> {
         self.instances[0].health
     }
 
+    /// Returns whether an instance counts as up only because it has no check.
+    pub(super) fn has_unchecked(&self) -> bool {
+        self.instances.iter().any(|it| it.is_unchecked && it.health == Health::Up)
+    }
+
     pub(super) fn is_down(&self) -> bool {
         self.n_up() == 0
     }
@@ -118,7 +129,7 @@ impl Service<'_> {
         self.instances.iter().any(|it| it.health == Health::Unreachable)
     }
 
-    /// Returns the error of this node's check, if that fails.
+    /// Returns the error of this node's instance.
     pub(super) fn error(&self) -> Option<&str> {
         self.instances.iter().find_map(|it| it.error.as_deref())
     }
@@ -132,30 +143,33 @@ impl Service<'_> {
     }
 
     fn is_found(&self, search: &Search) -> bool {
-        let texts = self.instances.iter().flat_map(|it| [it.host, Some(it.health.as_str())]);
+        let texts = self.instances.iter().flat_map(|it| [it.host, Some(it.word())]);
         search.finds_in(texts.flatten().chain([&*self.name.to_string()]))
     }
 
-    fn row(&self) -> Markup {
+    fn row(&self, cx: &Context<'_>) -> Markup {
+        // Without `--on`, each connection would go to a random machine, which is wrong for ssh.
+        let is_up = |it: &&Instance<'_>| it.health == Health::Up;
+        let chosen = self.instances.iter().find(is_up).unwrap_or(&self.instances[0]);
         // The service's own port may be privileged, or in use on this machine.
-        let port = FIRST_LOCAL_PORT + self.instances[0].port % FIRST_LOCAL_PORT;
+        let port = FIRST_LOCAL_PORT + chosen.port % FIRST_LOCAL_PORT;
         html! {
             tr role="row" {
-                th scope="row" role="rowheader" { (mark(self.worst(), &html! { (self.name) })) }
+                th scope="row" role="rowheader" { (mark(self.worst(), self.has_unchecked(), &html! { (self.name) })) }
                 td role="cell" { (self.n_up()) " of " (self.n_all()) }
                 td.marks role="cell" {
-                    @for Instance { node_id, host, port, health, error } in self.instances.iter().take(N_NAMED) {
-                        (mark(*health, &html! {
-                            (rows::name_link(node_id, *host)) @if *port != 0 { ":" (port) }
-                            @if *health != Health::Up { span aria-hidden="true" { " " (health.as_str()) } }
+                    @for it in self.instances.iter().take(N_NAMED) {
+                        (mark(it.health, it.is_unchecked, &html! {
+                            (rows::name_link(it.node_id, it.host)) @if it.port != 0 { ":" (it.port) }
+                            @if it.word() != Health::Up.as_str() { span aria-hidden="true" { " " (it.word()) } }
                         }))
-                        @if let Some(error) = error { " (" bdi { (error) } ")" }
+                        @if let Some(error) = &it.error { " (" bdi { (error) } ")" }
                         " "
                     }
                     @if self.n_all() > N_NAMED { "and " (self.n_all() - N_NAMED) " more" }
                 }
                 td.command role="cell" {
-                    code { "id-cli forward " (port) " " (self.name) }
+                    code { "id-cli forward " (port) " " (self.name) " --on " (cx.argument(chosen.node_id)) }
                     button.copy type="button" aria-label={ "copy the command for " (self.name) } {}
                 }
             }
@@ -163,11 +177,18 @@ impl Service<'_> {
     }
 }
 
+impl Instance<'_> {
+    fn word(&self) -> &'static str {
+        health_word(self.health, self.is_unchecked)
+    }
+}
+
 /// Renders `text` with the symbol and colour of a health, which screen readers get as a word.
-pub(super) fn mark(health: Health, text: &Markup) -> Markup {
-    let word = health.as_str();
+pub(super) fn mark(health: Health, is_unchecked: bool, text: &Markup) -> Markup {
+    let word = health_word(health, is_unchecked);
+    let symbol = if word == health.as_str() { health_symbol(health) } else { "?" };
     html! {
-        span.mark.(word) title=(word) { span role="img" aria-label=(word) { (health_symbol(health)) } " " (text) }
+        span.mark.(word) title=(word) { span role="img" aria-label=(word) { (symbol) } " " (text) }
     }
 }
 

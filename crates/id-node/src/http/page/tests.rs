@@ -12,6 +12,8 @@ fn context(document: &Document) -> Context<'_> {
         extras: Box::leak(Box::new(extras)),
         services: Box::leak(Box::default()),
         members: None,
+        expectation: Expectation::Secret,
+        is_dht_silent: false,
         standing: standing("member"),
         hub_advice: None,
         own: OWN_ID,
@@ -182,7 +184,9 @@ fn services_are_counted_with_those_of_missing_hosts() {
     assert!(health(&page("")).ends_with("(lost). 1 service down: ○ web 0/1 up. "));
     assert!(!page("").contains("svc."));
     let html = page("view=services");
-    assert!(html.contains(">0 of 1<") && html.contains(">id-cli forward 10080 web<"), "{html}");
+    let host = &extras.absence.as_ref().unwrap().gone[0].node_id;
+    let command = format!(">id-cli forward 10080 web --on {host}<");
+    assert!(html.contains(">0 of 1<") && html.contains(&command), "{html}");
     assert!(page("view=services&q=redis").contains("No services match"));
 }
 
@@ -347,4 +351,39 @@ fn cut_off_node_calls_nothing_down() {
     );
     assert!(html.contains("<strong>This node is isolated:</strong>"), "{html}");
     assert!(html.contains("<code>id-cli doctor</code>") && !html.contains("status gone"), "{html}");
+}
+
+#[test]
+fn intermittent_machine_and_its_services_are_not_missed() {
+    for state in ["lost", "left"] {
+        let (document, mut extras) = with_gone_host(state);
+        let tags = &mut extras.absence.as_mut().unwrap().gone[0].tags;
+        tags.insert("intermittent".into(), "true".into());
+        let services = &Services::of(&document, &extras);
+        let html = part(&Context { extras: &extras, services, ..context(&document) }).into_string();
+        assert_eq!(health(&html), "All is well: 1 machine up.");
+        assert!(html.contains("attic") && !html.contains("<title>✕"), "{html}");
+    }
+}
+
+#[test]
+fn gone_strangers_are_only_counted() {
+    let (document, extras) = (crowd(2), samples::extras());
+    let cx = Context { extras: &extras, expectation: Expectation::Public, ..context(&document) };
+    let page = |query| part(&Context { query: parse(query), ..cx }).into_string();
+    let html = page("");
+    assert_eq!(health(&html), "All is well: 2 machines up.");
+    assert!(html.contains("<title>2 up, 1 gone") && !html.contains("cellar"), "{html}");
+    assert!(html.contains("gone=all") && page("gone=all").contains("cellar"), "{html}");
+    assert!(page("q=cellar").contains("<table id=\"gone\""));
+}
+
+#[test]
+fn silent_dht_is_named_only_by_a_lone_node() {
+    let line = |n_peers, is_dht_silent| {
+        health(&part(&Context { is_dht_silent, ..context(&crowd(n_peers)) }).into_string())
+    };
+    assert!(line(1, true).starts_with("The DHT does not respond:"), "{}", line(1, true));
+    assert_eq!(line(1, false), "All is well: 1 machine up.");
+    assert_eq!(line(2, true), "All is well: 2 machines up.");
 }

@@ -36,6 +36,10 @@ fn value(answer: &str, sample: &str) -> u64 {
 async fn documented_metrics_are_served_and_all_have_help() {
     lab(async |lab| {
         let host = Host::start(lab, &["web=1,check=none".to_owned()], &[]).await;
+        // A member is named only while it is missing.
+        let lost = Host::start(lab, &[], &[&host.node]).await;
+        lost.node.endpoint().close().await;
+        until(&host.node, "the peer is gone", |view| view.n_gone() == 1).await;
         let server = serve(&host.node, "").await;
         let answer = get(&server, "/metrics").await.body;
         let samples = samples(&answer);

@@ -1,0 +1,86 @@
+//! Decides which gone peers are missed, for the page and the metrics. Sans-IO.
+
+use std::collections::HashSet;
+
+use id_proto::{PeerState, iroh_base::PublicKey};
+use id_render::{Absence, GonePeer};
+
+use crate::{membership::View, roster::Roster};
+
+/// The state of a member without any known announcement.
+pub(super) const ABSENT: &str = "absent";
+
+/// The machines that a network expects to be up.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Expectation<'a> {
+    /// The public network, in which strangers come and go.
+    Public,
+    /// A private network without a roster, in which a peer that has left is not expected back.
+    Secret,
+    /// A network with this roster, at this Unix time.
+    Roster(&'a Roster, u64),
+}
+
+impl<'a> Expectation<'a> {
+    pub(super) fn new(is_private: bool, roster: Option<(&'a Roster, u64)>) -> Self {
+        match roster {
+            Some((roster, now)) => Self::Roster(roster, now),
+            None if is_private => Self::Secret,
+            None => Self::Public,
+        }
+    }
+
+    /// Adds the members that the node does not list as gone, although they are not present. It has
+    /// forgotten them, never met them, or seen them leave longer ago than it lists peers.
+    pub(super) fn add_absent(self, view: &View, absence: &mut Absence) {
+        let Self::Roster(roster, now) = self else { return };
+        let listed: HashSet<PublicKey> =
+            absence.all().filter_map(|it| it.node_id.parse().ok()).collect();
+        let is_listed = |id: &PublicKey| {
+            *id == view.own.node_id || view.entry(id).is_some() || listed.contains(id)
+        };
+        for (id, member) in roster.members(now).filter(|(id, _)| !is_listed(id)) {
+            let has_left = view.is_excused(id);
+            if has_left && member.expires.is_some() {
+                continue;
+            }
+            // Services are listed only for as long as their host is.
+            let tags = view.last_announcement(id).into_iter().flat_map(|it| it.tags());
+            let tags = tags.filter(|(key, _)| !key.starts_with("svc.") && !key.starts_with("id."));
+            absence.gone.push(GonePeer {
+                node_id: id.to_string(),
+                name: member.name.clone(),
+                state: if has_left { PeerState::Left.as_str() } else { ABSENT },
+                since: String::new(),
+                gone_secs: f64::INFINITY,
+                addrs: Vec::new(),
+                agent: "-".to_owned(),
+                tags: tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+            });
+        }
+    }
+
+    /// Returns whether `peer` belongs to the network until an operator removes it.
+    pub(super) fn is_permanent(self, peer: &GonePeer) -> bool {
+        match self {
+            Self::Public => false,
+            Self::Secret => peer.is_missing(),
+            Self::Roster(roster, now) => {
+                let member = peer.node_id.parse().ok().and_then(|id| roster.member(&id, now));
+                member.is_some_and(|it| it.expires.is_none())
+            }
+        }
+    }
+
+    /// Returns whether the absence of `peer` is a fault.
+    pub(super) fn is_down(self, peer: &GonePeer) -> bool {
+        let has_vanished = !matches!(self, Self::Public) && peer.is_missing();
+        (has_vanished || self.is_permanent(peer)) && !peer.is_intermittent()
+    }
+
+    /// Returns the name by which the roster knows this member and no other.
+    pub(super) fn vouched_name(self, node_id: &str) -> Option<&'a str> {
+        let Self::Roster(roster, now) = self else { return None };
+        roster.unambiguous_name(&node_id.parse().ok()?, now)
+    }
+}
