@@ -10,7 +10,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ with $labels.name }}{{ . }} at {{ end }}{{ $labels.instance }} isn't scraped"
-          description: "The node is gone, or its /metrics can't be reached from here. Look at its log, then at /livez on its machine. If it is retired, remove it with `id-cli forget NAME` at the node that serves /targets."
+          description: "The node is gone, or its /metrics can't be reached from here. Look at its log, then at /livez on its machine. If it is retired, remove it with `id-cli revoke NAME`, or without a roster with `id-cli forget NAME` at the node that serves /targets."
       - alert: IdNodeIsolated
         expr: id_isolated == 1 unless on (instance) id_standing{state="alone"} == 1
         for: 5m
@@ -19,6 +19,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no neighbour"
           description: "The node has no gossip connection, although it expects peers. `id-cli status` shows the last result of each discovery channel."
+      # One node's metrics cover the whole network. The next rule, IdServiceDown and IdServiceDegraded
+      # give one alert for all nodes, and ignore those that are cut off.
+      - alert: IdMemberMissing
+        expr: min by (job, member) (id_member_missing and on (job, instance) id_standing{state=~"member|alone"} == 1) == 1
+        for: 10m
+        labels:
+          severity: warn
+        annotations:
+          summary: "The member {{ $labels.member }} stays off"
+          description: "It has stopped, crashed or lost its network. If it is gone for good, remove it with `id-cli revoke NAME`, or without a roster with `id-cli forget NAME` on each node. If it may be off, give it the tag intermittent=true."
       - alert: IdNodeNotMember
         expr: id_standing{state=~"revoked|expired|unlisted"} == 1
         for: 5m
@@ -112,6 +122,34 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cuts off neighbours"
           description: "Neighbours stop reading, or send messages that can't be forwarded. An occasional case is normal."
+      - alert: IdServiceDown
+        expr: >-
+          max by (job, service) (
+            sum by (job, instance, service) (id_service_instances{state=~"failing|unreachable"}) > 0
+            unless on (job, instance, service) id_service_instances{state=~"up|unchecked"} > 0
+            and on (job, instance) id_standing{state=~"member|alone"} == 1
+          )
+        for: 5m
+        labels:
+          severity: warn
+        annotations:
+          summary: "The service {{ $labels.service }} has no healthy instance"
+          description: "Its instances fail their checks, or their hosts are gone. `id-cli services` lists them."
+      # IdServiceFailing covers the hosts that Prometheus scrapes.
+      - alert: IdServiceDegraded
+        expr: >-
+          max by (job, service) (
+            id_service_instances{state="failing"} > 0
+            and on (job, instance, service) id_service_instances{state=~"up|unchecked"} > 0
+            and on (job, instance) id_standing{state=~"member|alone"} == 1
+          )
+          unless on (job, service) id_service_health{state="failing"} == 1
+        for: 5m
+        labels:
+          severity: warn
+        annotations:
+          summary: "An instance of the service {{ $labels.service }} fails its check"
+          description: "Others are still up. `id-cli services` names its host, and there it shows the reason."
       - alert: IdServiceFailing
         expr: id_service_health{state="failing"} == 1
         for: 5m

@@ -93,3 +93,69 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="IdServiceBusy", alertstate="firing"})
         eval_time: 90m
         exp_samples: [{ labels: '{instance="sick"}', value: 1 }]
+
+  # Two nodes in good standing report, and a third that is cut off misses everything.
+  - interval: 1m
+    input_series:
+      - { series: 'id_standing{job="id-node", instance="hub", state="member"}', values: '1x30' }
+      - { series: 'id_standing{job="id-node", instance="new", state="member"}', values: '1x30' }
+      - { series: 'id_standing{job="id-node", instance="cut-off", state="member"}', values: '0x30' }
+      - { series: 'id_standing{job="id-node", instance="cut-off", state="isolated"}', values: '1x30' }
+      - { series: 'id_member_missing{job="id-node", instance="hub", member="db", state="left"}', values: '1x30' }
+      - { series: 'id_member_missing{job="id-node", instance="new", member="db", state="absent"}', values: '1x30' }
+      - { series: 'id_member_missing{job="id-node", instance="hub", member="laptop", state="left"}', values: '0x30' }
+      - { series: 'id_member_missing{job="id-node", instance="new", member="laptop", state="absent"}', values: '1x30' }
+      - { series: 'id_member_missing{job="id-node", instance="cut-off", member="hub", state="out_of_reach"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="stopped", state="up"}', values: '0x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="stopped", state="unreachable"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="new", service="stopped", state="unreachable"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="behind-nat", state="up"}', values: '0x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="behind-nat", state="failing"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="half", state="up"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="half", state="failing"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="scraped", state="up"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="scraped", state="failing"}', values: '1x30' }
+      - { series: 'id_service_health{job="id-node", instance="new", service="scraped", state="failing"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="ssh", state="up"}', values: '0x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="ssh", state="unchecked"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="ssh", state="unreachable"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="drained", state="up"}', values: '0x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="drained", state="draining"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="drained", state="failing"}', values: '0x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="well", state="up"}', values: '1x30' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="well", state="failing"}', values: '0x30' }
+      - { series: 'id_service_instances{job="id-node", instance="cut-off", service="well", state="unreachable"}', values: '1x30' }
+    promql_expr_test:
+      - expr: count by (member) (ALERTS{alertname="IdMemberMissing", alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (member) (ALERTS{alertname="IdMemberMissing", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{ labels: '{member="db"}', value: 1 }]
+      - expr: count by (service) (ALERTS{alertname="IdServiceDown", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{service="behind-nat"}', value: 1 }, { labels: '{service="stopped"}', value: 1 }]
+      - expr: count by (service) (ALERTS{alertname="IdServiceDegraded", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{service="half"}', value: 1 }]
+
+  # A rolling reboot: two members are off for four minutes each, and then the hub for less than two.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="id-node", instance="hub"}', values: '1x11 0 0 1x16' }
+      - { series: 'up{job="id-node", instance="db"}', values: '1 0 stale _ _ 1x25' }
+      - { series: 'id_standing{job="id-node", instance="hub", state="member"}', values: '1x11 stale _ 0 1x15' }
+      - { series: 'id_isolated{job="id-node", instance="hub"}', values: '0x11 stale _ 1 0x15' }
+      - { series: 'process_start_time_seconds{job="id-node", instance="hub"}', values: '0x11 stale _ 840x16' }
+      - { series: 'id_member_missing{job="id-node", instance="hub", member="db", state="left"}', values: '_ 1x3 stale' }
+      - { series: 'id_member_missing{job="id-node", instance="hub", member="home", state="left"}', values: '_x6 1x3 stale' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="db", state="up"}', values: '1 0x3 1x25' }
+      - { series: 'id_service_instances{job="id-node", instance="hub", service="db", state="unreachable"}', values: '0 1x3 0x25' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (count_over_time(ALERTS[30m])) > bool 0
+        eval_time: 29m
+        exp_samples:
+          - { labels: '{alertname="IdMemberMissing", alertstate="pending"}', value: 1 }
+          - { labels: '{alertname="IdNodeDown", alertstate="pending"}', value: 1 }
+          - { labels: '{alertname="IdNodeIsolated", alertstate="pending"}', value: 1 }
+          - { labels: '{alertname="IdServiceDown", alertstate="pending"}', value: 1 }

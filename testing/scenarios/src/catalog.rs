@@ -37,6 +37,7 @@ mod roster;
 mod secrets;
 mod services;
 mod setups;
+mod silence;
 mod sources;
 mod squatter;
 mod standing;
@@ -285,6 +286,7 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "revoke-restored",              4,  NONE,          &|it| revocation::restored(it, Roster), "a restored backup starts beside the thief: members that stay there"),
     s(Ci,      "exclude-restored",             4,  NONE,          &|it| revocation::restored(it, SharedSecret), "the same without a roster"),
     s(Ci,      "prometheus",                   7,  within(10),    &monitoring::prometheus,            "Prometheus finds six nodes by /targets, and a seventh that joins"),
+    s(Ci,      "prometheus-silence",           5,  NONE,          &silence::means_health,             "a rolling reboot pages nobody; a member that stays off and a service behind NAT raise alerts"),
     s(Release, "prometheus-alerts",            8,  NONE,          &alerts::through_changes,           "the manual's Prometheus and rules, one crash, then restarts, new addresses and a new secret: alerts that are false or end"),
     s(Ci,      "doctor-causes",                6,  diagnoses::BOUND, &diagnoses::all,                    "one of six machines has a fault, of five causes in three ways each: doctor names the cause"),
     s(Release, "doctor-no-dns",                2,  doctor::BOUND, &doctor::no_dns,                    "no resolver answers: doctor names it"),

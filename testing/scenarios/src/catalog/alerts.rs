@@ -13,10 +13,10 @@ use serde_json::Value;
 use super::{PRIVATE, converge};
 use crate::{network::has_ipv6, report::Finding, world::World};
 
-const CONFIG: &str = include_str!("../../../../examples/service/prometheus.yaml");
-const RULES: &str = include_str!("../../../../docs/alerts.yml");
+pub(super) const CONFIG: &str = include_str!("../../../../examples/service/prometheus.yaml");
+pub(super) const RULES: &str = include_str!("../../../../docs/alerts.yml");
 /// The host of Prometheus, and of the node that lists its targets.
-const MONITOR: usize = 1;
+pub(super) const MONITOR: usize = 1;
 /// The host that crashes.
 const CRASHED: usize = 3;
 /// The deadline of a step. Origin: a false alert fires after two minutes.
@@ -137,7 +137,7 @@ impl Watch {
     }
 }
 
-fn api(world: &World, path: &str) -> Option<Value> {
+pub(super) fn api(world: &World, path: &str) -> Option<Value> {
     let response = world.query_prometheus(MONITOR, &format!("/api/v1/{path}")).ok()?;
     Some(serde_json::from_str::<Value>(&response).ok()?["data"].take())
 }

@@ -17,6 +17,7 @@ const EXEMPT: &[[&str; 4]] = &[
     ["guides/windows-macos", "Windows",            "",                        "needs Windows"],
     ["guides/windows-macos", "macOS",              "",                        "needs macOS"],
     ["guides/backup",        RESTORE,              "sudo systemctl",          "needs systemd; see the test service::systemd"],
+    ["guides/monitoring",    "Run the handler as a service", "",              "needs systemd; see the test service::systemd"],
     ["guides/relays",        "Run your own relay", "cargo install",           "needs the internet"],
     ["guides/relays",        "Run your own relay", "IROH_RELAY_ACCESS_TOKEN", "needs iroh-relay; the lab's relay replaces it"],
     ["guides/libraries",     JOIN,                 "cargo run",               "the tests of the examples run this program"],
@@ -46,7 +47,7 @@ executed! {
     FILES:           "guides/files",                6;
     INSTALL:         "guides/install",              3;
     LIBRARIES:       "guides/libraries",            1;
-    MONITORING:      "guides/monitoring",           8;
+    MONITORING:      "guides/monitoring",           9;
     NETWORKING:      "guides/networking",           6;
     PEERS:           "guides/peers",                6;
     ROSTER:          "guides/private-network",      6;

@@ -110,7 +110,7 @@ const CRASHED: Readings = Readings {
     peers_json: "lost, complete",
     targets: "lost",
     events: "lost lost",
-    alerts: "IdNodeDown",
+    alerts: "IdMemberMissing IdNodeDown IdServiceDown",
     page: "n03 (lost); service down; ○ db 0/1 up",
     doctor: "no fault",
     explain: "lost",
@@ -139,7 +139,8 @@ const LEFT: Readings = Readings {
     watch: "- left",
     handler: "",
     services: "unreachable, exit 0",
-    page: "service down; ○ db 0/1 up",
+    alerts: "IdMemberMissing IdServiceDown",
+    page: "n03 (left); service down; ○ db 0/1 up",
     dns: "NOERROR aa 0",
     peers_json: "left, complete",
     events: "left left",
@@ -205,7 +206,12 @@ const SITUATIONS: &[Situation] = &[
             world.kill(&[1]);
             Ok(())
         },
-        expected: Readings { alerts: "IdNodeDown", page: "", doctor: "peers", ..BEHIND_NAT },
+        expected: Readings {
+            alerts: "IdMemberMissing IdNodeDown",
+            page: "",
+            doctor: "peers",
+            ..BEHIND_NAT
+        },
     },
     Situation {
         name: "truth-backend-fails",
@@ -228,6 +234,7 @@ const SITUATIONS: &[Situation] = &[
             health: "failing failing",
             services: "failing, exit 0",
             dns: "NOERROR aa 0",
+            alerts: "IdServiceDown",
             page: "service down; ✕ db 0/1 up",
             ..HEALTHY
         },
@@ -391,7 +398,8 @@ const SITUATIONS: &[Situation] = &[
             members: "offline exit 0",
             watch: "- nobody names it",
             services: "exit 0",
-            page: "All is well",
+            alerts: "IdMemberMissing",
+            page: "n03 (left)",
             dns: "NXDOMAIN aa 0",
             peers_json: "complete",
             explain: "unknown",

@@ -14,7 +14,8 @@ const SERVICE: &str = "sudo STATE_DIRECTORY=/var/lib/id-node id-node";
 
 pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
     let [cellar, attic, garage] = machines(world, ["cellar", "attic", "garage"]);
-    let [expect, path, mail_to, entry, watch, _, _, events] = manual::MONITORING.commands()?;
+    let [expect, path, mail_to, entry, watch, exempt, _, _, events] =
+        manual::MONITORING.commands()?;
     let mut node = cellar.start_node("id-node init office --http 127.0.0.1:9479")?;
     let (mut victim, mut second) = (cellar.invite(garage)?, cellar.invite(attic)?);
 
@@ -35,6 +36,11 @@ pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
     for check in [expect, job] {
         cellar.expect(&check, 3, &["`garage` is missing"])?;
     }
+
+    attic.expect(&exempt, 0, &["tag: applied"])?;
+    cellar.eventually("id-cli peers --depth 0 --tag intermittent=true", &["attic"])?;
+    attic.run("id-node config unset tag.intermittent")?;
+    cellar.eventually("id-cli peers --depth 0 --tag '!intermittent'", &["attic"])?;
 
     // The handler must also report a crash that happens while the node is stopped, although no
     // other peer is left to confirm it.

@@ -80,7 +80,7 @@ impl Web {
         Ok(web)
     }
 
-    pub(super) fn set_healthy(&self, is_healthy: bool) {
+    pub(crate) fn set_healthy(&self, is_healthy: bool) {
         self.0.store(is_healthy, Relaxed);
     }
 }
