@@ -10,6 +10,9 @@ use anyhow::{Context, Result, ensure};
 use id_testbed::project::{Binaries, Project, capture};
 
 const UNIT: &str = "packaging/systemd/id-node.service";
+/// The unit that runs a handler, and the page that has one.
+const WATCH_UNIT: &str = "packaging/systemd/id-watch.service";
+const GUIDE: &str = "docs/guides/monitoring.md";
 /// Where the unit looks for the program.
 const INSTALLED: &str = "/usr/bin/id-node";
 /// How exposed the unit may be, in tenths, by systemd's own scale. Origin: below 2.6 it calls a unit well
@@ -91,6 +94,8 @@ impl Stage {
         }
         let units = Path::new("/etc/systemd/system");
         stage.show(&project.root.join(UNIT), &units.join("id-node.service"));
+        stage.show(&project.root.join(WATCH_UNIT), &units.join("id-watch.service"));
+        stage.write("monitoring.md", &fs::read_to_string(project.root.join(GUIDE))?)?;
         for (name, text) in [("look.target", TARGET), ("look.service", LOOK)] {
             stage.write(name, text)?;
             stage.show(&stage.path(name), &units.join(name));

@@ -175,6 +175,19 @@ fn event_handler_logs_crashes_and_services() {
     }
 }
 
+#[test]
+fn event_handler_logs_a_stopped_machine_only_if_it_stays_off() {
+    let handler = excerpt(MONITORING, "#!/bin/sh", "\nesac");
+    for (tags, exit_code, logged) in
+        [("role=db", 3, "db stays off\n"), ("role=db", 0, ""), ("a=b,intermittent=true", 3, "")]
+    {
+        let mocks = r#"logger() { echo "$2"; }; sleep() { :; }; trap wait EXIT"#;
+        let variables = format!("ID_PEER=db ID_EVENT=left ID_STATE=left ID_PEER_TAGS={tags}");
+        let shell = Shell::new(&format!("exit {exit_code}"));
+        assert_eq!(shell.run(&format!("{mocks}; {variables}\n{handler}")).out, logged, "{tags}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn resume_loop_ends_beyond_max_peers() {
     let nodes = Nodes::start(4, &Network::public()).await;

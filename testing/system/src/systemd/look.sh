@@ -107,5 +107,25 @@ eventually has_status "reload failed.*nmae"; is "a failed reload is in its statu
 has_tags() { id-cli status | grep -q '^tags: role=db, svc.ssh'; }
 systemctl restart id-node
 eventually has_tags; is "and keeps its settings across a restart" $?
-journalctl --unit id-node --no-pager --output cat >&2
+
+# The guide's handler under its unit, with a wait of one second for a machine that has stopped.
+sed -n '/^#!.bin.sh$/,/^esac$/p' /stage/monitoring.md | sed 's/sleep 600/sleep 1/' > /etc/id-node/on-event.sh
+chmod 755 /etc/id-node /etc/id-node/on-event.sh
+has_logged() { journalctl --no-pager --output cat | grep -q "^$1"; }
+systemctl start id-watch
+eventually has_logged "ready: waiting for events"; is "the handler's unit follows the node" $?
+at_hub invite --name garage > /tmp/invitation
+id-node join --file /tmp/invitation --data-dir /tmp/garage --bootstrap 127.0.0.1:4434 --bind 127.0.0.1:4436 > /tmp/garage.out &
+garage=$!
+finds_garage() {
+    systemd-run --quiet --wait --property DynamicUser=yes id-cli peers --local --expect "$(sed -n 's/^node id: //p' /tmp/garage.out)"
+}
+eventually grep -q '^node id: ' /tmp/garage.out && eventually finds_garage; is "its user finds a member that is up" $?
+kill "$garage"
+eventually has_logged "garage stays off"; is "and reports a member that stays off" $?
+systemctl stop id-node
+eventually has_logged "this machine's node has stopped"; is "and the end of the node" $?
+systemctl stop id-watch
+[ "$(systemctl show id-watch --property Result --value)" = success ]; is "and stops" $?
+journalctl --unit id-node --unit id-watch --no-pager --output cat >&2
 echo done
