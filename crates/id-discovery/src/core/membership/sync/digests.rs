@@ -34,6 +34,8 @@ const FIRST_SURPLUS_DIVISOR: u32 = 256;
 const EARLY_DIVISOR: u32 = 4;
 /// The wait before an ordinary sync grows by the default ping timeout for this many entries.
 const ENTRIES_PER_SILENCE: u32 = 256;
+/// The size above which a lasting surplus shortens that wait. Origin: the two waits are equal there.
+const LONG_WAIT_ENTRIES: u32 = 1024;
 /// The most times that a lasting difference doubles the wait before a sync.
 const MAX_DOUBLINGS: u32 = 10;
 /// A surge does not delay a sync if the neighbour's surplus of entries exceeds this node's number
@@ -120,6 +122,8 @@ struct Comparison {
     coverage: Option<Coverage>,
     was_read: bool,
     sync_at: Option<Duration>,
+    /// Since when the neighbour has had more entries than this node, counted from the last sync.
+    surplus_since: Option<Duration>,
     /// The syncs since the digests last matched.
     n_syncs: u32,
     /// Whether the digests have ever matched. Until they do, this node may lack a broadcast that
@@ -133,6 +137,22 @@ struct Comparison {
     is_catching_up: bool,
 }
 
+impl Comparison {
+    fn note_surplus(&mut self, own: TableDigest, now: Duration) {
+        let has_surplus = self.theirs.is_some_and(|it| it.n_entries > own.n_entries);
+        self.surplus_since = has_surplus.then(|| self.surplus_since.unwrap_or(now));
+    }
+
+    /// Returns when a sync is due. In a table of thousands, an ordinary difference waits for
+    /// minutes, because most are announcements in flight. A surplus that outlasts any broadcast is
+    /// not: gossip has dropped these peers, or a budget has refused them.
+    fn due(&self, n: u32) -> Option<Duration> {
+        let wait = time_in_flight(n) * 2 * (1 << self.n_syncs.min(MAX_DOUBLINGS));
+        let lasting = self.surplus_since.filter(|_| n > LONG_WAIT_ENTRIES).map(|it| it + wait);
+        self.sync_at.into_iter().chain(lasting).min()
+    }
+}
+
 impl Digests {
     pub(super) fn set_own(&mut self, own: TableDigest, now: Duration) {
         if own != self.own {
@@ -141,6 +161,7 @@ impl Digests {
             for link in self.links.values_mut().filter(|link| link.theirs == Some(own)) {
                 (link.sync_at, link.n_syncs, link.has_matched) = (None, 0, true);
             }
+            self.links.values_mut().for_each(|link| link.note_surplus(own, now));
         }
     }
 
@@ -170,10 +191,12 @@ impl Digests {
         link.sync_at.take_if(|_| link.theirs.is_none());
         (link.theirs, link.is_recovering, link.coverage) =
             (Some(theirs), is_recovering, Some(coverage));
+        link.note_surplus(self.own, now);
         if theirs == self.own
             || self.recent.iter().any(|it| it.0 == theirs && now < it.1 + in_flight)
         {
             (link.sync_at, link.n_syncs, link.has_matched) = (None, 0, true);
+            link.surplus_since = None;
             return;
         }
         let lacks_peers = theirs.n_entries
@@ -206,7 +229,7 @@ impl Digests {
     ) -> impl Iterator<Item = (Duration, PublicKey)> {
         let n = self.own.n_entries;
         self.links.iter().filter_map(move |(peer, link)| {
-            let (due, n_theirs) = (link.sync_at?, link.theirs.map_or(0, |it| it.n_entries));
+            let (due, n_theirs) = (link.due(n)?, link.theirs.map_or(0, |it| it.n_entries));
             if link.is_catching_up && !link.has_matched && n_theirs < n && link.theirs.is_some() {
                 return None;
             }
@@ -285,6 +308,7 @@ impl Digests {
         self.synced_at = now;
         self.links.get_mut(peer).is_some_and(|link| {
             (link.sync_at, link.n_syncs) = (None, link.n_syncs.saturating_add(1));
+            link.surplus_since = link.surplus_since.map(|_| now);
             std::mem::take(&mut link.is_stranger) && !link.has_matched
         })
     }
