@@ -11,6 +11,8 @@ pub(crate) mod dht;
 pub(crate) mod dns;
 #[cfg(feature = "mdns")]
 pub(crate) mod mdns;
+#[cfg(any(feature = "dht", feature = "daemon"))]
+mod relay_clock;
 
 use std::{sync::Arc, time::Duration};
 
@@ -32,6 +34,7 @@ use crate::{
     core::{
         Counts,
         overlay::{Input, Source},
+        standing::DhtContact,
     },
     net::{
         Context, GossipCount, HostConfig, KeyringHints,
@@ -74,6 +77,7 @@ pub(crate) struct Channel {
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
     dht: Option<Channel>,
+    dht_contact: watch::Sender<DhtContact>,
     mdns: Option<Channel>,
     dns: Option<Channel>,
     seeds: watch::Sender<Vec<Seed>>,
@@ -101,7 +105,7 @@ impl Channels {
             );
             channels.dht_counts = dht.counts().clone();
             channels._dht_lookup = Some(dht::add_lookup_to(context, dht.clone()));
-            channels.dht = Some(dht::search(dht, resolver.clone()));
+            channels.dht = Some(dht::search(dht, resolver.clone(), channels.dht_contact.clone()));
         }
         #[cfg(feature = "mdns")]
         if config.mdns {
@@ -129,6 +133,7 @@ impl Channels {
         Reports {
             gossip,
             dht: status(&self.dht),
+            dht_contact: self.dht.as_ref().map(|_| self.dht_contact.subscribe()),
             mdns: status(&self.mdns),
             dns: status(&self.dns),
             #[cfg(feature = "dht")]

@@ -533,6 +533,13 @@ impl Observer {
         self.node.discovery.try_peers().is_err_and(|it| it.is_joining())
     }
 
+    /// Returns what the DHT has shown while no peer is known, if it is enabled.
+    #[cfg(feature = "settings")]
+    #[doc(hidden)]
+    pub fn dht_contact(&self) -> Option<id_discovery::checkup::DhtContact> {
+        self.node.discovery.answerer().channels.dht_contact()
+    }
+
     /// Returns the number of gossip neighbours.
     pub fn n_neighbours(&self) -> usize {
         self.node.view().neighbours.len()

@@ -9,12 +9,12 @@ mod vectors;
 use std::io;
 
 use id_fuzz::{
-    ABOUT, ADMISSION_FILE, ANNOUNCEMENT, ANSWER, CONFIG, Corpus, DHT_RECORD, DNS_QUERY, DNS_RECORD,
-    EXPLANATION, GATE, GOSSIP_FRAME, GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING, LEAVE,
-    MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST, RESPONSE,
-    ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE,
-    SERVICE_DECLARATION, SERVICE_MESSAGE, SNAPSHOT_ITEM, STATUS_REPORT, SYNC_RESPONSE, TAG_SET,
-    TARGETS, TARGETS_FILE, TICKET, Target,
+    ABOUT, ADMISSION_FILE, ANNOUNCEMENT, ANSWER, CONFIG, Corpus, DHT_RECORD, DHT_REPLY, DNS_QUERY,
+    DNS_RECORD, EXPLANATION, GATE, GOSSIP_FRAME, GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING,
+    LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST,
+    RESPONSE, ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD,
+    RUNTIME_FILE, SERVICE_DECLARATION, SERVICE_MESSAGE, SNAPSHOT_ITEM, STATUS_REPORT,
+    SYNC_RESPONSE, TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target,
 };
 use id_node::untrusted::{mdns_answer, targets_file};
 use id_proto::{Network, iroh_base::SecretKey};
@@ -265,11 +265,17 @@ fn files() -> Vec<Seed> {
         (CONFIG.name, CONFIG_OF_EVERYTHING.into()),
         (CONFIG.name, "bootstrap = \"a,b\"\nrelay = \"https://r.example\"\nnmae = 1".into()),
         (CONFIG.name, "name = '''\nx'''\nannounce-interval = 0x1e\n[relay]\n".into()),
+        (DHT_REPLY.name, DHT_RESPONSE.into()),
+        (DHT_REPLY.name, "d1:eli302e3:olde1:t4:wxyz1:y1:ee".into()),
         (DHT_RECORD.name, neighbours),
         (DHT_RECORD.name, record),
         (DHT_RECORD.name, [&[1][..], &[0; 200]].concat()),
     ]
 }
+
+const DHT_RESPONSE: &str = "d1:rd2:id20:abcdefghij01234567895:nodes26:abcdefghij0123456789abcdef\
+    3:seqi7e3:sig64:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\
+    5:token3:abc1:v5:value6:valuesl6:abcdefee1:t4:wxyz1:y1:re";
 
 const CONFIG_OF_EVERYTHING: &str = r#"
 data-dir = "/var/lib/id"

@@ -1,8 +1,9 @@
-//! Values in the slot of a DHT: anybody may leave any, and whoever knows the secret any record.
+//! The replies of DHT nodes, and the values in a slot: anybody may leave any, and whoever knows the
+//! secret any record.
 
 use std::sync::LazyLock;
 
-use id_node::untrusted::{DhtSlot, MAX_NEIGHBOURS};
+use id_node::untrusted::{DhtSlot, MAX_NEIGHBOURS, dht_reply};
 use id_proto::{
     Network,
     iroh_base::{PublicKey, SecretKey},
@@ -13,6 +14,15 @@ use crate::Outcome::{self, Refused, Understood};
 static KEY: LazyLock<SecretKey> = LazyLock::new(|| SecretKey::from_bytes(&[7; 32]));
 static SLOT: LazyLock<DhtSlot> =
     LazyLock::new(|| DhtSlot::new(&Network::public(), &KEY, 30_000_000));
+
+pub(crate) fn reply(bytes: &[u8]) -> Outcome {
+    let Some((n_addrs, has_item)) = dht_reply(bytes, &KEY.public()) else {
+        return Refused;
+    };
+    assert!(n_addrs * 6 <= bytes.len(), "each address takes six bytes");
+    assert!(!has_item, "this key has signed no item");
+    Understood
+}
 
 /// The first byte says who leaves the rest, and as what.
 pub(crate) fn record(bytes: &[u8]) -> Outcome {

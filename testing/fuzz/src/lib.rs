@@ -76,6 +76,9 @@ pub const DNS_QUERY: Target = Target::new("dns_query", 1232, services::dns_query
 /// A packet of multicast DNS.
 pub const MDNS_PACKET: Target =
     Target::new("mdns_packet", id_node::untrusted::MAX_MDNS_LEN, mdns::packet);
+/// A datagram from a DHT node.
+pub const DHT_REPLY: Target =
+    Target::new("dht_reply", id_node::untrusted::MAX_DHT_MESSAGE_LEN, dht::reply);
 /// The value stored in a DHT slot.
 pub const DHT_RECORD: Target = Target::new("dht_record", 1000, dht::record);
 /// The whole response stream of a request, which the client reads frame by frame.
@@ -147,6 +150,7 @@ pub const TARGETS: &[Target] = &[
     SERVICE_MESSAGE,
     SERVICE_DECLARATION,
     DNS_QUERY,
+    DHT_REPLY,
     DHT_RECORD,
     ANSWER,
     REMEMBERED_PEERS,

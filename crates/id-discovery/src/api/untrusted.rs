@@ -178,6 +178,19 @@ pub fn mdns_answer(network: &Network, me: &PublicKey, addrs: &[SocketAddr]) -> O
 /// Maximum length of an accepted mDNS packet, in bytes.
 pub const MAX_MDNS_LEN: usize = bootstrap::mdns::MAX_LEN;
 
+/// Maximum length of a DHT node's message that is decoded, in bytes.
+pub const MAX_DHT_MESSAGE_LEN: usize = bootstrap::dht::krpc::MAX_MESSAGE_LEN;
+
+/// Decodes a DHT node's reply. Returns the number of addresses in it, and whether it has an item
+/// that `key` has signed.
+pub fn dht_reply(message: &[u8], key: &PublicKey) -> Option<(usize, bool)> {
+    let (_, reply) = bootstrap::dht::krpc::decode(message)?;
+    let read = |it: bootstrap::dht::krpc::Response| {
+        (it.nodes.len() + it.peers.len(), it.item(*key.as_bytes(), None).is_some())
+    };
+    Some(reply.map(read).unwrap_or_default())
+}
+
 /// The DHT slot of one minute.
 pub struct DhtSlot {
     records: Records,

@@ -18,10 +18,15 @@ use crate::bootstrap;
 use crate::bootstrap::DhtBootstrap;
 #[cfg(feature = "dht")]
 use crate::bootstrap::dht::diagnosis;
+#[cfg(feature = "dht")]
+#[doc(hidden)]
+pub use crate::bootstrap::dht::oneshot::IdLookup;
 #[cfg(feature = "mdns")]
 #[doc(hidden)]
 pub use crate::bootstrap::mdns::lookup::LanLookup;
 pub use crate::net::interfaces::way_out;
+#[doc(hidden)]
+pub use crate::{bootstrap::relay_clock::seconds_ahead, core::standing::DhtContact};
 
 /// The result of a DHT check.
 #[derive(Debug, Clone)]

@@ -10,17 +10,24 @@ mod client;
 mod connector;
 #[cfg(feature = "daemon")]
 pub(crate) mod diagnosis;
+pub(crate) mod krpc;
 mod line;
 mod lookup;
+#[cfg(feature = "daemon")]
+pub(crate) mod oneshot;
 mod poll;
+mod query;
 pub(crate) mod record;
 mod search;
+mod skew;
+mod socket;
 mod standby;
 mod status;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod turns;
+mod walk;
 
 use std::{
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
@@ -45,10 +52,11 @@ use self::{
     poll::MAX_AUTHORS,
     record::{InfoHash, Records, Slot, SlotId, SlotKind},
     search::{Effect, Event, MAX_NAMED, Search, Severity},
+    skew::Skew,
 };
 use crate::{
     bootstrap::{Channel, Resolver},
-    core::{View, overlay::Source},
+    core::{View, overlay::Source, standing::DhtContact},
     net::{AnnounceAddrs, Clock},
 };
 
@@ -63,14 +71,22 @@ pub(crate) trait Resolve: Fn(PublicKey) -> BoxFuture<'static, ()> + Send + 'stat
 impl<F: Fn(PublicKey) -> BoxFuture<'static, ()> + Send + 'static> Resolve for F {}
 
 /// Starts the DHT channel.
-pub(crate) fn search(dht: Dht, resolver: Resolver) -> Channel {
-    let (state, status) = watch::channel("starting".to_owned());
+pub(crate) fn search(dht: Dht, resolver: Resolver, contact: watch::Sender<DhtContact>) -> Channel {
+    let (line, status) = watch::channel("starting".to_owned());
+    let state = State { line, contact };
     let supervisor = resolver.context.supervisor.clone();
     let start = move || start(dht.clone(), resolver.clone(), state.clone());
     Channel { status, _running: supervisor.spawn_restarting("dht", start) }
 }
 
-fn start(dht: Dht, resolver: Resolver, state: watch::Sender<String>) -> impl Future<Output = ()> {
+/// Where the search publishes its state.
+#[derive(Clone)]
+struct State {
+    line: watch::Sender<String>,
+    contact: watch::Sender<DhtContact>,
+}
+
+fn start(dht: Dht, resolver: Resolver, state: State) -> impl Future<Output = ()> {
     let context = &resolver.context;
     let (clock, mut view) = (context.clock, context.view.clone());
     let records = Records::new(&context.network, context.endpoint.secret_key());
@@ -83,6 +99,7 @@ fn start(dht: Dht, resolver: Resolver, state: watch::Sender<String>) -> impl Fut
         AnnounceAddrs::Auto | AnnounceAddrs::All => search,
         AnnounceAddrs::Relay | AnnounceAddrs::None => search.hiding_address(),
     };
+    let skews = skew::changes(context.endpoint.clone(), clock);
     // One future per peer, so that a slow lookup does not delay the others.
     let storage = dht.clone();
     let resolve = move |peer| {
@@ -91,7 +108,7 @@ fn start(dht: Dht, resolver: Resolver, state: watch::Sender<String>) -> impl Fut
         resolver.context.evidence.note_in_topic(peer, &resolver.context.network);
         resolver.clone().resolve(Source::Dht, vec![peer], dht.line().query_timeout()).boxed()
     };
-    run(search, storage, resolve, clock, view, state)
+    run(search, storage, resolve, clock, skews, view, state)
 }
 
 /// Performs the effects of `search` on `storage` until the channel is dropped.
@@ -100,8 +117,9 @@ fn run(
     storage: impl Storage,
     resolver: impl Resolve,
     clock: Clock,
+    skews: BoxStream<'static, Skew>,
     view: watch::Receiver<Arc<View>>,
-    state: watch::Sender<String>,
+    state: State,
 ) -> impl Future<Output = ()> {
     let driver = Driver {
         records: search.records().clone(),
@@ -116,7 +134,7 @@ fn run(
         announcing: None,
         resolving: FuturesUnordered::new(),
     };
-    driver.run(view)
+    driver.run(view, skews)
 }
 
 /// The queries of the current poll, which ends when all of them have.
@@ -132,7 +150,7 @@ struct Driver<B, R> {
     records: Records,
     resolver: R,
     clock: Clock,
-    state: watch::Sender<String>,
+    state: State,
     queries: Option<Queries>,
     publishing: Option<Publishing>,
     publishing_for_trackers: Option<Publishing>,
@@ -142,38 +160,46 @@ struct Driver<B, R> {
 
 impl<B: Storage, R: Resolve> Driver<B, R> {
     /// Runs until the node shuts down.
-    async fn run(mut self, mut view: watch::Receiver<Arc<View>>) {
-        let mut changes = self.storage.changes();
+    async fn run(
+        mut self,
+        mut view: watch::Receiver<Arc<View>>,
+        mut skews: BoxStream<'static, Skew>,
+    ) {
+        let (mut changes, mut skew) = (self.storage.changes(), Skew::default());
         loop {
             let due = self.clock.instant(self.search.next_due());
             let event = tokio::select! {
-                            changed = view.changed() => match changed {
-                                // Use only the view under this search's secret. The published
-                                // record names this node's neighbours, and its readers send this
-                                // secret's topic id to them.
-            Ok(()) => match view.borrow_and_update().under(self.search.tag(), |_| false) {
-                                    Some(view) => Event::View(view),
-                                    None => continue,
-                                },
-                                Err(_) => return,
-                            },
-                            event = next_poll_event(&mut self.queries) => event,
-                            result = published(&mut self.publishing) => Event::Published(result),
-                            result = published(&mut self.publishing_for_trackers) => {
-                                debug!(?result, "record for peers of distributed-topic-tracker");
-                                continue;
-                            }
-                            announced = published(&mut self.announcing) => {
-                                debug!(?announced, "record in an announced slot");
-                                continue;
-                            }
-                            Some(()) = self.resolving.next() => continue,
-                            Some(event) = changes.next() => event,
-                            () = sleep_until(due.into()) => Event::Tick,
-                        };
-            for effect in self.search.handle(event, self.clock.now()) {
+                changed = view.changed() => match changed {
+                    // Use only the view under this search's secret. The published record names
+                    // this node's neighbours, and its readers send this secret's topic id to them.
+                    Ok(()) => match view.borrow_and_update().under(self.search.tag(), |_| false) {
+                        Some(view) => Event::View(view),
+                        None => continue,
+                    },
+                    Err(_) => return,
+                },
+                event = next_poll_event(&mut self.queries) => event,
+                result = published(&mut self.publishing) => Event::Published(result),
+                result = published(&mut self.publishing_for_trackers) => {
+                    debug!(?result, "record for peers of distributed-topic-tracker");
+                    continue;
+                }
+                announced = published(&mut self.announcing) => {
+                    debug!(?announced, "record in an announced slot");
+                    continue;
+                }
+                Some(()) = self.resolving.next() => continue,
+                Some(event) = changes.next() => event,
+                Some(new) = skews.next() => match std::mem::replace(&mut skew, new) == new {
+                    true => continue,
+                    false => Event::Moved,
+                },
+                () = sleep_until(due.into()) => Event::Tick,
+            };
+            for effect in self.search.handle(event, skew.correct(self.clock.now())) {
                 self.perform(effect);
             }
+            self.state.contact.send_replace(self.search.contact());
         }
     }
 
@@ -211,7 +237,7 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
 
     fn read_slot(&self, slot: SlotId) -> BoxStream<'static, Event> {
         let items = self.storage.get(&self.records.slot(slot));
-        items.map(move |item| Event::Item { slot, item }).boxed()
+        items.map(move |it| it.map_or(Event::Empty, |item| Event::Item { slot, item })).boxed()
     }
 
     fn find_announced(&self, minute: u64) -> BoxStream<'static, Event> {
@@ -249,7 +275,7 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
                 );
             }
         }
-        self.state.send_replace(state);
+        self.state.line.send_replace(state);
     }
 }
 
@@ -285,8 +311,8 @@ trait Storage: Send + Sync + 'static {
         stream::pending().boxed()
     }
 
-    /// Streams the values of `slot` as they arrive.
-    fn get(&self, slot: &Slot) -> BoxStream<'static, Item>;
+    /// Streams the responses about `slot` as they arrive, each with its value if it has one.
+    fn get(&self, slot: &Slot) -> BoxStream<'static, Option<Item>>;
 
     /// Stores `item` in `slot`.
     fn publish(&self, slot: &Slot, item: Item) -> BoxFuture<'static, Result<(), PublishError>>;

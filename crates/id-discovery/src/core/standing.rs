@@ -18,6 +18,7 @@ const SEARCH_TIME: Duration = Duration::from_secs(15);
 /// of the first query, which is sent after a second.
 const LOCAL_SEARCH_TIME: Duration = Duration::from_secs(2);
 
+const NOBODY: &str = "no other node is known to run";
 const REJOIN: &str =
     "get an invitation from an operator's `id-cli invite`, stop the node, and run `id-node join`";
 
@@ -27,6 +28,23 @@ pub(crate) struct Channels {
     pub(crate) gossip: bool,
     pub(crate) dht_or_dns: bool,
     pub(crate) mdns: bool,
+    /// `None` if the DHT is disabled.
+    pub(crate) dht: Option<DhtContact>,
+}
+
+/// What the DHT has shown since a node has been without peers.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DhtContact {
+    /// The node has peers, or its poll is under way.
+    #[default]
+    Unknown,
+    /// No DHT node has responded to the last poll.
+    Silent,
+    /// DHT nodes respond.
+    Responds,
+    /// DHT nodes respond, and the last poll has found no other node in any slot.
+    Empty,
 }
 
 impl Channels {
@@ -59,7 +77,7 @@ impl Listing<'_> {
             .and_then(|(roster, secrets)| off_roster(view, roster, secrets, now))
             .or_else(|| wrong_clock(view))
             .or_else(|| self.pending_work().map(|it| StandingState::Joining.because(it)))
-            .or_else(|| without_neighbour(view, roster, now))
+            .or_else(|| without_neighbour(view, roster, self.channels.dht, now))
             .unwrap_or_else(|| connected(view, self.secrets, now))
     }
 
@@ -167,7 +185,12 @@ fn wrong_clock(view: &View) -> Option<Standing> {
     Some(StandingState::Isolated.because(cause).advising(advice))
 }
 
-fn without_neighbour(view: &View, roster: Option<&Roster>, now: u64) -> Option<Standing> {
+fn without_neighbour(
+    view: &View,
+    roster: Option<&Roster>,
+    dht: Option<DhtContact>,
+    now: u64,
+) -> Option<Standing> {
     // The only neighbour may be an observer, such as `id-cli peers --gossip`.
     let has_lost_all = view.entries.is_empty() && view.has_missing();
     if !view.isolated && (view.neighbours.is_empty() || !has_lost_all) {
@@ -179,12 +202,26 @@ fn without_neighbour(view: &View, roster: Option<&Roster>, now: u64) -> Option<S
         || view.has_missing()
         || (view.n_gone() == 0 && view.configured().any(is_expected))
         || roster.is_some_and(|it| it.members(now).any(|(id, _)| is_expected(id)));
-    Some(match expects_peers {
-        true => StandingState::Isolated.because("no known peer responds").advising(
+    // Strangers come and go, so their absence blames this machine only if the DHT is silent too.
+    let misses_only_strangers = !view.is_private() && !view.configured().any(is_expected);
+    Some(match dht {
+        Some(DhtContact::Silent) if !expects_peers => StandingState::Alone
+            .because("no other node is known to run, and the DHT does not respond")
+            .advising(
+                "nodes beyond the local network can't be found without the DHT; \
+                 `id-cli doctor` tests it",
+            ),
+        _ if !expects_peers => StandingState::Alone.because(NOBODY),
+        Some(DhtContact::Responds | DhtContact::Empty) if misses_only_strangers => {
+            StandingState::Alone.because(NOBODY)
+        }
+        Some(DhtContact::Unknown) if misses_only_strangers => {
+            StandingState::Joining.because("searching for peers")
+        }
+        _ => StandingState::Isolated.because("no known peer responds").advising(
             "check this machine's link and firewall, and that other nodes run; \
              `id-cli doctor` tests them",
         ),
-        false => StandingState::Alone.because("no other node is known to run"),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use tokio::sync::watch;
 
-use crate::core::{Counts, counters::named};
+use crate::core::{Counts, counters::named, standing::DhtContact};
 
 /// The status of a channel that is not in use.
 pub(crate) const DISABLED: &str = "disabled";
@@ -13,6 +13,7 @@ pub struct Reports {
     /// The gossip counters, or `None` if gossip is disabled.
     pub(crate) gossip: Option<Counts<GossipCount>>,
     pub(crate) dht: Option<watch::Receiver<String>>,
+    pub(crate) dht_contact: Option<watch::Receiver<DhtContact>>,
     pub(crate) mdns: Option<watch::Receiver<String>>,
     pub(crate) dns: Option<watch::Receiver<String>>,
     /// The results of DHT operations. All zero if the DHT is disabled.
@@ -31,9 +32,16 @@ impl Reports {
         ]
     }
 
-    /// Returns whether the node uses the DHT, and gets no response from it.
+    /// Returns whether the node has no peers, and gets no response from the DHT.
+    #[doc(hidden)]
     pub fn is_dht_silent(&self) -> bool {
-        self.dht.as_ref().is_some_and(|it| it.borrow().starts_with("no response from the DHT"))
+        self.dht_contact() == Some(DhtContact::Silent)
+    }
+
+    /// Returns what the DHT has shown since the node has been without peers, if it is enabled.
+    #[doc(hidden)]
+    pub fn dht_contact(&self) -> Option<DhtContact> {
+        self.dht_contact.as_ref().map(|it| *it.borrow())
     }
 
     /// Returns the status line of each channel, in a fixed order.

@@ -110,7 +110,7 @@ impl Responder {
 
     fn search_channels(&self) -> Channels {
         let [gossip, dht, mdns, dns] = self.channels.in_use().map(|(_, is_used)| is_used);
-        Channels { gossip, dht_or_dns: dht || dns, mdns }
+        Channels { gossip, dht_or_dns: dht || dns, mdns, dht: self.channels.dht_contact() }
     }
 }
 

@@ -1,38 +1,38 @@
-//! A running `mainline` client, with a limit on concurrent queries.
+//! A DHT client, with a limit on concurrent queries.
 //!
-//! Every call into the crate is made here, and contained: each panics once the client's thread has
-//! died, and some do on unexpected responses.
-//!
-//! The client keeps running between lookups, although mainline's fixed read timeout wakes its thread
-//! 20 times a second. A restart would cost the traffic of a new routing table.
+//! The `mainline` crate's client asks the twenty closest nodes at every step, so that each query
+//! opens some 150 flows, and a node's start overflows the NAT table of a small router.
 
 use std::{
     io,
     net::{Ipv4Addr, SocketAddrV4},
-    panic::AssertUnwindSafe,
     sync::Arc,
-    time::Instant,
 };
 
 use futures::{
     FutureExt, Stream, StreamExt,
-    future::ready,
     stream::{self, BoxStream},
 };
-use mainline::{MutableItem, async_dht::AsyncDht, errors::PutMutableError};
-use tokio::sync::{Semaphore, watch};
+use mainline::MutableItem;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
 use super::{
     PublishError,
+    krpc::{Request, Response, Write},
     line::{Failures, Line, MAX_CONCURRENCY},
+    query::{Goal, Queries},
     record::InfoHash,
+    socket::Socket,
+    walk::CLOSEST,
 };
-use crate::net::contain;
+
+/// The least number of nodes that hold a value of the rendezvous. Origin: it is needed for two
+/// minutes, and half of the closest nodes respond.
+const MIN_HOLDERS: usize = CLOSEST / 2;
 
 /// The kinds of query. Each has its own queue, so that a poll delays neither of the others.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Queue {
     Reads,
     Writes,
@@ -42,41 +42,34 @@ pub(super) enum Queue {
 /// A DHT client, which never serves requests.
 #[derive(Debug)]
 pub(super) struct Client {
-    dht: AsyncDht,
+    queries: Arc<Queries>,
     pub(super) line: Line,
     queues: [Arc<Semaphore>; 3],
-    failures: watch::Sender<Failures>,
-    started: Instant,
     cancelled: CancellationToken,
 }
 
 impl Client {
-    pub(super) fn start(
+    pub(super) async fn start(
         bootstrap: &[SocketAddrV4],
         bind: Ipv4Addr,
         line: Line,
     ) -> io::Result<Self> {
-        let mut builder = mainline::Dht::builder();
-        builder.bootstrap(bootstrap).request_timeout(line.request_timeout());
         Ok(Self {
-            dht: builder.bind_address(bind).port(0).build()?.as_async(),
+            queries: Queries::new(Socket::bind(bind).await?, bootstrap.to_vec(), line).into(),
             line,
             queues: std::array::from_fn(|_| Semaphore::new(line.concurrency()).into()),
-            failures: watch::Sender::default(),
-            started: Instant::now(),
             cancelled: CancellationToken::new(),
         })
     }
 
-    /// Returns the nodes in the routing table, or `None` if the client's thread has died.
-    pub(super) async fn known_nodes(&self) -> Option<Vec<SocketAddrV4>> {
-        let known = contain(self.dht.to_bootstrap()).await?;
-        Some(known.iter().filter_map(|addr| addr.parse().ok()).collect())
+    /// Returns the nodes that have responded, newest first.
+    pub(super) fn known_nodes(&self) -> Vec<SocketAddrV4> {
+        self.queries.known().iter().map(|it| it.addr).collect()
     }
 
     /// Waits until several queries in a row have failed.
     pub(super) async fn unanswered(&self) {
-        let _ = self.failures.subscribe().wait_for(Failures::are_persistent).await;
+        let _ = self.queries.failures.subscribe().wait_for(Failures::are_persistent).await;
     }
 
     /// Lifts the limit of a narrow line. Must be called at most once.
@@ -88,82 +81,69 @@ impl Client {
         self.cancelled.cancel();
     }
 
-    /// Streams the items under `key` and `salt`, whose signatures the crate has verified.
+    /// Streams, for each response, the verified item under `key` and `salt`, if it has one.
     pub(super) fn get(
         &self,
         queue: Queue,
         key: [u8; 32],
         salt: Option<Vec<u8>>,
-    ) -> BoxStream<'static, MutableItem> {
-        let (line, failures, started) = (self.line, self.failures.clone(), self.started);
-        self.query(queue, move |dht| {
-            let query = dht.get_mutable_detailed(&key, salt.as_deref(), None);
-            let end = query.outcome.recv().map(move |outcome| {
-                let (n_queried, n_responded) = (outcome.queried, outcome.responded());
-                debug!(
-                    ?queue,
-                    n_queried,
-                    n_responded,
-                    n_values = outcome.values,
-                    "DHT query ended"
-                );
-                failures
-                    .send_modify(|it| it.on_query(line, n_queried, n_responded, started.elapsed()));
-                stream::empty()
-            });
-            query.items.chain(end.flatten_stream())
-        })
+    ) -> BoxStream<'static, Option<MutableItem>> {
+        let target = MutableItem::target_from_key(&key, salt.as_deref());
+        let goal = Goal { target, request: Request::Get, n_wanted: MIN_HOLDERS };
+        self.read(queue, goal).map(move |it| it.item(key, salt.as_deref())).boxed()
     }
 
     pub(super) async fn put(&self, queue: Queue, item: MutableItem) -> Result<(), PublishError> {
-        // The maximum cannot be exceeded. Passing it as the CAS value keeps the client from
-        // reporting a conflict.
-        let replaced = Some(item.seq()).filter(|seq| *seq == i64::MAX);
-        let put =
-            move |dht: AsyncDht| async move { dht.put_mutable(item, replaced).await }.into_stream();
-        match self.query(queue, put).next().await {
-            Some(Ok(_)) => Ok(()),
-            Some(Err(PutMutableError::Concurrency(_))) => Err(PublishError::Outdated),
-            Some(Err(PutMutableError::Query(error))) => {
-                Err(PublishError::Failed(error.to_string()))
-            }
-            None => Err(PublishError::Failed(ABORTED.to_owned())),
-        }
+        // Addresses must outlast an hour in which nodes come and go.
+        let n_wanted = if queue == Queue::Addresses { CLOSEST } else { MIN_HOLDERS };
+        let goal = Goal { target: *item.target(), request: Request::Get, n_wanted };
+        self.write(queue, goal, Write::Put(item.into())).await
     }
 
     pub(super) fn get_peers(&self, hash: InfoHash) -> BoxStream<'static, Vec<SocketAddrV4>> {
-        self.query(Queue::Reads, move |dht| dht.get_peers(hash.into()))
+        let peers = self.read(Queue::Reads, peers_of(hash)).map(|it| it.peers);
+        peers.filter(|it| std::future::ready(!it.is_empty())).boxed()
     }
 
     pub(super) async fn announce(&self, hash: InfoHash, port: u16) -> Result<(), String> {
-        let announce = move |dht: AsyncDht| {
-            async move { dht.announce_peer(hash.into(), Some(port)).await }.into_stream()
-        };
-        let announced = self.query(Queue::Writes, announce).next().await.ok_or(ABORTED)?;
-        announced.map(drop).map_err(|error| error.to_string())
+        let write = Write::Announce { hash: hash.into(), port };
+        self.write(Queue::Writes, peers_of(hash), write).await.map_err(|error| error.to_string())
     }
 
-    /// Runs a query in its turn. The stream ends early if the query panics or is cancelled.
-    fn query<S>(
+    fn read(&self, queue: Queue, goal: Goal) -> BoxStream<'static, Response> {
+        self.in_turn(queue, move |queries| {
+            stream::unfold(queries.read(goal), |mut query| async move {
+                Some((query.next().await?, query))
+            })
+        })
+    }
+
+    async fn write(&self, queue: Queue, goal: Goal, write: Write) -> Result<(), PublishError> {
+        let mut written = self.in_turn(queue, move |it| it.write(goal, write).into_stream());
+        let aborted = || Err(PublishError::Failed("the query was aborted".to_owned()));
+        written.next().await.unwrap_or_else(aborted)
+    }
+
+    /// Runs a query in its turn. The stream ends early if the query is cancelled.
+    fn in_turn<S>(
         &self,
         queue: Queue,
-        start: impl FnOnce(AsyncDht) -> S + Send + 'static,
+        start: impl FnOnce(Arc<Queries>) -> S + Send + 'static,
     ) -> BoxStream<'static, S::Item>
     where
         S: Stream<Item: Send> + Send + 'static,
     {
-        let (dht, turn) = (self.dht.clone(), self.queues[queue as usize].clone().acquire_owned());
+        let turn = self.queues[queue as usize].clone().acquire_owned();
+        let queries = self.queries.clone();
         let items = turn.map(move |permit| {
-            // The client's thread ends with its last handle.
-            let held = (permit, dht.clone());
-            start(dht).inspect(move |_| {
-                let _held = &held;
+            start(queries).inspect(move |_| {
+                let _held = &permit;
             })
         });
-        let items = AssertUnwindSafe(items.flatten_stream()).catch_unwind();
-        let items = items.filter_map(|item| ready(item.ok()));
-        items.take_until(self.cancelled.clone().cancelled_owned()).boxed()
+        items.flatten_stream().take_until(self.cancelled.clone().cancelled_owned()).boxed()
     }
 }
 
-const ABORTED: &str = "the query was aborted";
+fn peers_of(hash: InfoHash) -> Goal {
+    Goal { target: hash.into(), request: Request::GetPeers, n_wanted: MIN_HOLDERS }
+}

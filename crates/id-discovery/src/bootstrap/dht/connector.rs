@@ -1,7 +1,7 @@
-//! The task that keeps a `mainline` client running for as long as the DHT responds.
+//! The task that keeps a client running for as long as the DHT responds.
 //!
-//! A client without responses queries its bootstrap nodes in a loop, and its timeout is fixed. So
-//! none is started before a ping has been answered, and it is replaced when its queries fail.
+//! A ping measures the line for a client's timeouts, and probes a silent DHT at little cost. So no
+//! client is started before a ping has been answered, and it is replaced when its queries fail.
 
 use std::{
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
@@ -16,7 +16,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
 };
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::{
     client::Client,
@@ -26,16 +26,15 @@ use crate::{bootstrap::DhtBootstrap, net::resolver::lookup_host};
 
 /// Timeout of resolving one name. Origin: the system's resolver tries its second server after 5 s.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(12);
-/// Age at which the client is replaced. Origin: the `mainline` crate turns a reachable client into
-/// a server after 15 minutes, and has no option against it.
+/// Age at which the client is replaced. Origin: the line is measured again several times an hour.
 const CLIENT_LIFETIME: Duration = Duration::from_secs(13 * 60);
-/// Interval at which the client's thread is checked, and a private DHT's names are resolved again,
-/// since its only server may move. Origin: recovery within 10 s.
+/// Interval at which a private DHT's names are resolved again, since its only server may move.
+/// Origin: recovery within 10 s.
 const CHECK_INTERVAL: Duration = Duration::from_secs(7);
 /// Maximum number of DHT nodes that a new client inherits as bootstrap nodes. Origin: twice the
 /// number of public ones; the client queries all of them whenever it knows fewer.
 const MAX_INHERITED_NODES: usize = 8;
-/// Size of the routing table below which queries are too cheap to be run one by one. Origin: in a
+/// Number of known nodes below which queries are too cheap to be run one by one. Origin: in a
 /// large DHT, the first query alone adds dozens of nodes.
 const SMALL_DHT: usize = 12;
 /// Timeout of a ping. Origin: three times the round trip of a loaded satellite link.
@@ -73,7 +72,6 @@ enum End {
     /// A name of a private DHT leads to an unknown server.
     Moved,
     Unanswered,
-    Panicked,
 }
 
 impl Connector {
@@ -86,7 +84,7 @@ impl Connector {
                 congestion.on_failure(round_trip, epoch.elapsed());
             }
             let line = Line { round_trip, is_narrow: congestion.is_narrow(epoch.elapsed()) };
-            let client = match Client::start(&addrs, self.bind, line) {
+            let client = match Client::start(&addrs, self.bind, line).await {
                 Ok(client) => Arc::new(client),
                 Err(error) => {
                     self.state.send_replace(DhtConnection::Down(error.to_string()));
@@ -103,12 +101,12 @@ impl Connector {
             let started = Instant::now();
             end =
                 timeout(CLIENT_LIFETIME, self.watch(&client, &addrs)).await.unwrap_or(End::Expired);
-            known = client.known_nodes().await.unwrap_or_default();
+            known = client.known_nodes();
             known.truncate(MAX_INHERITED_NODES);
             if started.elapsed() > MAX_RESTART_DELAY {
                 delay = Duration::ZERO;
             }
-            if matches!(end, End::Unanswered | End::Panicked) {
+            if end == End::Unanswered {
                 self.state
                     .send_replace(DhtConnection::Down("the DHT client is restarting".to_owned()));
                 client.cancel_queries();
@@ -158,18 +156,8 @@ impl Connector {
             if timeout(CHECK_INTERVAL, client.unanswered()).await.is_ok() {
                 return End::Unanswered;
             }
-            let Some(known) = client.known_nodes().await else {
-                warn!(
-                    event = "task_restarted",
-                    task = "mainline",
-                    "the DHT client panicked; restarting it"
-                );
-                return End::Panicked;
-            };
-            if known.is_empty() {
-                return End::Unanswered;
-            }
-            if known.len() < SMALL_DHT && !std::mem::replace(&mut is_widened, true) {
+            let known = client.known_nodes();
+            if (1..SMALL_DHT).contains(&known.len()) && !std::mem::replace(&mut is_widened, true) {
                 client.widen();
             }
             if let DhtBootstrap::Private(names) = &self.bootstrap
@@ -210,7 +198,8 @@ pub(super) async fn resolve(names: Vec<String>) -> Result<Vec<SocketAddrV4>, Str
     let addrs = found.into_iter().flatten().flatten().flatten();
     let v4: Vec<_> = addrs
         .filter_map(|addr| match addr {
-            SocketAddr::V4(v4) => Some(v4),
+            // DNS filters answer 0.0.0.0.
+            SocketAddr::V4(v4) => Some(v4).filter(|it| !it.ip().is_unspecified()),
             SocketAddr::V6(_) => None,
         })
         .collect();

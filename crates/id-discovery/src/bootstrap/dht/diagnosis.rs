@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use futures::StreamExt;
+use futures::{StreamExt, future::ready};
 use id_proto::{
     Network,
     iroh_base::{PublicKey, SecretKey},
@@ -77,8 +77,8 @@ async fn write_and_read(client: &Client) -> (Result<(), String>, bool) {
         Ok(Ok(_)) => {}
     }
     let id = key.verifying_key().to_bytes();
-    let found =
-        timeout(query_timeout(client.line), client.get(Queue::Reads, id, None).next()).await;
+    let mut items = client.get(Queue::Reads, id, None).filter_map(ready);
+    let found = timeout(query_timeout(client.line), items.next()).await;
     let is_same = |item: &MutableItem| item.value() == TEST_VALUE;
     (Ok(()), found.ok().flatten().as_ref().is_some_and(is_same))
 }
@@ -98,7 +98,7 @@ async fn authors(storage: &Dht, network: &Network) -> Vec<PublicKey> {
 async fn authors_in(storage: &Dht, records: &Records, slot: SlotId) -> BTreeSet<PublicKey> {
     let slot = records.slot(slot);
     let mut authors = BTreeSet::new();
-    let mut items = storage.get(&slot).take(MAX_VALUES);
+    let mut items = storage.get(&slot).filter_map(ready).take(MAX_VALUES);
     let read = async {
         while let Some(item) = items.next().await {
             if authors.len() < MAX_AUTHORS {

@@ -1,8 +1,7 @@
 //! Timeouts and concurrency that suit the node's line to the DHT.
 //!
-//! A query waits out the timeout of its last dead node, so a short timeout makes it fast. It also
-//! sends some 30 kB without flow control, so concurrent queries can congest an uplink until every
-//! response is late.
+//! A query waits out the timeout of its last dead node, so a short timeout makes it fast. Queries
+//! have no flow control, so concurrent ones can congest an uplink until every response is late.
 
 use std::time::Duration;
 
@@ -15,13 +14,16 @@ const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 const DISTANCE: Duration = Duration::from_millis(550);
 /// Shortest timeout of a request on a narrow line. Origin: the queue of three queries at 128 kbit/s.
 const NARROW_REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
+/// How long before its timeout a request counts as slow. Origin: on a fast line, four of five
+/// responses have arrived by then.
+const SLOW_MARGIN: Duration = Duration::from_millis(300);
 /// Longest timeout of a poll or a write. Origin: the slots change every minute.
 const MAX_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Number of failed queries in a row that end a client. Origin: a guess; one may be bad luck.
 const MAX_FAILURES: u32 = 3;
 /// Maximum number of concurrent queries of one kind. Origin: the slots of a poll, and as many
-/// announced ones. A hundred address lookups at once overload the client's thread.
+/// announced ones. Each opens some forty flows in the router.
 pub(super) const MAX_CONCURRENCY: usize = 16;
 /// Time within which a second failure shows a narrow line. Origin: longer than a client's restart.
 const REPEAT_WINDOW: Duration = Duration::from_secs(6 * 60);
@@ -63,6 +65,11 @@ impl Line {
     pub(super) fn request_timeout(self) -> Duration {
         let min = if self.is_narrow { NARROW_REQUEST_TIMEOUT } else { MIN_REQUEST_TIMEOUT };
         min.max(self.round_trip * 5 / 4 + DISTANCE)
+    }
+
+    /// Returns the time after which a query stops waiting for a node, and asks another one.
+    pub(super) fn slow_after(self) -> Duration {
+        self.request_timeout() - SLOW_MARGIN
     }
 
     /// Returns the timeout of a poll, a write or an address lookup, including its wait for a turn.

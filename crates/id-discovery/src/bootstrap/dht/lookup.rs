@@ -4,13 +4,15 @@
 //! DHT lookup would start a second client, which waits out 2 s timeouts before it publishes. This
 //! one shares the rendezvous client.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::ready, stream::BoxStream};
+use futures::{FutureExt, StreamExt, future::ready, stream::BoxStream};
 use id_client::AddressPolicy;
 use id_proto::iroh_base::{EndpointAddr, PublicKey, SecretKey};
 use iroh::{
+    Endpoint,
     address_lookup::{AddressLookup, Error, Item},
+    endpoint::TransportAddrUsage,
     endpoint_info::{EndpointData, EndpointInfo},
 };
 use iroh_dns::pkarr::{SignedPacket, Timestamp};
@@ -22,7 +24,11 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::{Dht, client::Queue};
+use super::{
+    Dht,
+    client::{Client, Queue},
+};
+use crate::core::View;
 use crate::net::{
     AnnounceAddrs, Context, address_book::LookupGuard, advertise::Advertised, status::DhtOutcome,
 };
@@ -44,6 +50,10 @@ const DEBOUNCE: Duration = Duration::from_millis(50);
 /// its own stale packets.
 const MAX_PACKETS: usize = 8;
 
+/// How long a dial at a listed peer's announced addresses runs before the DHT is asked as well.
+/// Origin: a handshake through a distant relay.
+const HEAD_START: Duration = Duration::from_millis(1500);
+
 /// The registered lookup and its publishing task. Dropping it stops both.
 pub(crate) type DhtLookup = (LookupGuard, AbortOnDropHandle<()>);
 
@@ -55,6 +65,8 @@ pub(crate) fn add_to(context: &Context, dht: Dht) -> DhtLookup {
     let own = watch::Sender::new(empty);
     let lookup = Lookup {
         dht: dht.clone(),
+        endpoint: endpoint.clone(),
+        view: context.view.clone(),
         announce_addrs: context.announce_addrs,
         advertised: context.addresses.advertised.clone(),
         is_private: context.network.is_private(),
@@ -68,10 +80,12 @@ pub(crate) fn add_to(context: &Context, dht: Dht) -> DhtLookup {
     (in_use, context.supervisor.spawn_restarting("dht addresses", start))
 }
 
-/// The [`AddressLookup`] implementation. It holds no endpoint handle, which would be a cycle.
+/// The [`AddressLookup`] implementation. Its [`LookupGuard`] breaks the cycle through the endpoint.
 #[derive(Debug)]
 struct Lookup {
     dht: Dht,
+    endpoint: Endpoint,
+    view: watch::Receiver<Arc<View>>,
     announce_addrs: AnnounceAddrs,
     advertised: Advertised,
     is_private: bool,
@@ -99,16 +113,40 @@ impl AddressLookup for Lookup {
 
     fn resolve(&self, id: PublicKey) -> Option<BoxStream<'static, Result<Item, Error>>> {
         // A dial waits for every lookup, so skip this one until the client exists.
-        let packets = self.dht.existing_client()?.get(Queue::Addresses, *id.as_bytes(), None);
-        let newest = |last: &mut Option<i64>, item: MutableItem| {
-            let is_newer = last.is_none_or(|last| item.seq() > last);
-            *last = (*last).max(Some(item.seq()));
-            ready(Some(is_newer.then_some(item)))
+        let client = self.dht.existing_client()?;
+        let found = addresses(&client, id, self.policy.borrow().clone().open(&self.own.borrow()));
+        // iroh looks up every peer that it dials, and a crawl dials all of them.
+        let (is_listed, endpoint) =
+            (self.view.borrow().entry(&id).is_some(), self.endpoint.clone());
+        let found = async move {
+            let is_needed = !is_listed || !connects_soon(&endpoint, id).await;
+            futures::stream::iter(is_needed.then_some(found)).flatten()
         };
-        let newer = packets.take(MAX_PACKETS).scan(None, newest).filter_map(ready);
-        let policy = self.policy.borrow().clone().open(&self.own.borrow());
-        Some(newer.filter_map(move |item| ready(dialable(&item, &policy).map(Ok))).boxed())
+        Some(found.flatten_stream().boxed())
     }
+}
+
+/// Streams ever newer addresses of `id` that `policy` allows. The query starts with the stream.
+pub(super) fn addresses(
+    client: &Client,
+    id: PublicKey,
+    policy: AddressPolicy,
+) -> BoxStream<'static, Result<Item, Error>> {
+    let packets = client.get(Queue::Addresses, *id.as_bytes(), None).filter_map(ready);
+    let newest = |last: &mut Option<i64>, item: MutableItem| {
+        let is_newer = last.is_none_or(|last| item.seq() > last);
+        *last = (*last).max(Some(item.seq()));
+        ready(Some(is_newer.then_some(item)))
+    };
+    let newer = packets.take(MAX_PACKETS).scan(None, newest).filter_map(ready);
+    newer.filter_map(move |item| ready(dialable(&item, &policy).map(Ok))).boxed()
+}
+
+/// Returns whether a path to `peer` is in use after [`HEAD_START`].
+async fn connects_soon(endpoint: &Endpoint, peer: PublicKey) -> bool {
+    sleep(HEAD_START).await;
+    let info = endpoint.remote_info(peer).await;
+    info.is_some_and(|it| it.addrs().any(|it| matches!(it.usage(), TransportAddrUsage::Active)))
 }
 
 /// Publishes each new set of addresses, and republishes it before it expires. Ends when the
@@ -199,7 +237,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use id_proto::Network;
-    use iroh::{Endpoint, endpoint::presets};
+    use iroh::endpoint::presets;
     use mainline::Testnet;
 
     use super::*;

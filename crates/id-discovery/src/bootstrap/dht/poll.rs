@@ -35,6 +35,7 @@ pub(super) struct Poll {
     /// Hashes of the values seen so far. Several DHT nodes return the same value.
     pub(super) values: BTreeSet<(SlotId, [u8; 32])>,
     pub(super) authors: BTreeSet<PublicKey>,
+    pub(super) has_response: bool,
     /// The slots with a record that leads to this node, or will after it has joined through it.
     pub(super) covered: BTreeSet<SlotId>,
     pub(super) kept: BTreeSet<SlotId>,
@@ -54,6 +55,7 @@ impl Poll {
             until,
             values: BTreeSet::new(),
             authors: BTreeSet::new(),
+            has_response: false,
             covered: BTreeSet::new(),
             kept: BTreeSet::new(),
             is_shared: false,
@@ -151,6 +153,11 @@ impl PollSchedule {
             }
             _ => {}
         }
+    }
+
+    /// Brings the next poll forward to `now`.
+    pub(super) fn hasten(&mut self, now: Duration) {
+        self.poll_at = self.poll_at.min(now);
     }
 
     pub(super) fn next_due(&self) -> Duration {

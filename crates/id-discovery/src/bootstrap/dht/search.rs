@@ -6,9 +6,9 @@
 //! write until they read their own record back. Connected nodes need only one record per partition,
 //! so they take [`turns`] at polling for as long as they see each other's records.
 //!
-//! On the public network, any attacker can overwrite these records. So isolated nodes, and nodes
-//! whose records do not persist, also write to a random slot and announce its number (BEP 5). The
-//! DHT keeps many announcements per key.
+//! On the public network, any attacker can overwrite these records. So isolated nodes that find
+//! values of others, and nodes whose records do not persist, also write to a random slot and
+//! announce its number (BEP 5). The DHT keeps many announcements per key.
 //!
 //! A node that finds nothing but its own records goes into [`standby`].
 
@@ -36,7 +36,7 @@ use super::{
     status::{End, LastPoll, Status},
     turns,
 };
-use crate::core::{Counts, Now, Role, View};
+use crate::core::{Counts, Now, Role, View, standing::DhtContact};
 use crate::net::status::DhtOutcome;
 
 /// Timeout of a poll or a write on a fast [`Line`]. Origin: distributed-topic-tracker uses the same
@@ -88,12 +88,16 @@ pub(crate) struct Search {
     shows_address: bool,
     /// The last minute in which the node announced a slot.
     announced_in: Option<u64>,
+    /// The minute until which a value of another writer shows that records may have been overwritten.
+    /// An attacker cannot empty a slot, so the announced slots are of no use without such a value.
+    contested_until: u64,
     /// The last minute in which the node wrote to the `Connected` slot.
     connected_in: Option<u64>,
     /// Whether the node's records in the `Connected` slot are blocked or overwritten.
     is_record_suppressed: bool,
     attempts: Attempts,
     status: Status,
+    contact: DhtContact,
     reported: String,
     is_silent: bool,
     counts: Counts<DhtOutcome>,
@@ -128,10 +132,12 @@ impl Search {
             kept: BTreeSet::new(),
             shows_address: true,
             announced_in: None,
+            contested_until: 0,
             connected_in: None,
             is_record_suppressed: false,
             attempts: Attempts::default(),
             status: Status::default(),
+            contact: DhtContact::Unknown,
             reported: String::new(),
             is_silent: false,
             counts: Counts::default(),
@@ -154,6 +160,17 @@ impl Search {
         self.view.own.network_tag
     }
 
+    /// Makes every poll read all slots, from the first.
+    #[cfg(test)]
+    pub(super) fn with_full_polls(self) -> Self {
+        Self { n_polls: 1, contested_until: u64::MAX, ..self }
+    }
+
+    /// Returns what the DHT has shown since the node has been without peers.
+    pub(super) fn contact(&self) -> DhtContact {
+        self.contact
+    }
+
     pub(super) fn records(&self) -> &Records {
         &self.records
     }
@@ -162,7 +179,11 @@ impl Search {
     pub(super) fn handle(&mut self, event: Event, now: Now) -> Vec<Effect> {
         match event {
             Event::View(view) => self.on_view(view, now),
-            Event::Item { slot, item } => self.on_item(slot, &item, now),
+            Event::Item { slot, item } => {
+                self.on_response();
+                self.on_item(slot, &item, now);
+            }
+            Event::Empty => self.on_response(),
             Event::Announced { minute, by } => self.on_announced(minute, by),
             Event::PollEnded => self.end_poll(End::Complete, now),
             Event::Published(result) => self.end_publish(result, now),
@@ -181,6 +202,11 @@ impl Search {
     }
 
     fn next_poll(&self) -> Duration {
+        let has_found_nobody = self.status.poll.as_ref().is_some_and(|it| it.n_authors == 0);
+        if self.n_polls == 1 && self.is_isolated() && has_found_nobody {
+            // Wait only for the write, since a node that has started at the same time writes too.
+            return self.publish_deadline.unwrap_or_default();
+        }
         self.standby.map(|it| it.at).or(self.turn).unwrap_or(self.schedule.next_due())
     }
 
@@ -194,9 +220,28 @@ impl Search {
         if !self.is_isolated() || !view.neighbours.is_empty() {
             self.stay_active(now);
         }
+        if !lacks_peers(&view) {
+            self.contact = DhtContact::Unknown;
+        } else if !lacks_peers(&self.view) {
+            // The node's standing depends on whether the DHT still responds.
+            self.turn = None;
+            self.schedule.hasten(now.mono);
+        }
         self.view = view;
         if self.turn.is_some_and(|turn| now.mono < turn) {
             self.turn = self.next_turn(now);
+        }
+    }
+
+    fn on_foreign_value(&mut self, now: Now) {
+        self.stay_active(now);
+        self.contested_until = self.contested_until.max(minute_of(now.unix) + 1);
+    }
+
+    fn on_response(&mut self) {
+        self.poll.iter_mut().for_each(|poll| poll.has_response = true);
+        if self.contact != DhtContact::Empty && lacks_peers(&self.view) {
+            self.contact = DhtContact::Responds;
         }
     }
 
@@ -266,7 +311,7 @@ impl Search {
             if !is_published && !self.is_blocked(isolated) {
                 self.publish(isolated, now);
             }
-            if !self.is_brief() {
+            if !self.is_brief() && minute <= self.contested_until {
                 self.publish_announced(minute, now);
             }
         }
@@ -274,18 +319,21 @@ impl Search {
     }
 
     /// Returns whether this poll skips the tracker's slots and the announced slots, which are
-    /// needed only to find peers of distributed-topic-tracker and to resist attackers. On a narrow
-    /// line, where queries run one at a time, an isolated node skips them in two of three polls.
+    /// needed only to find peers of distributed-topic-tracker and to resist attackers. An isolated
+    /// node skips them in its first poll, which usually succeeds. On a narrow line, where queries
+    /// run one at a time, it skips them in two of three polls.
     fn is_brief(&self) -> bool {
-        self.line.is_narrow && self.is_isolated() && !self.n_polls.is_multiple_of(3)
+        self.is_isolated()
+            && (self.n_polls == 1 || self.line.is_narrow && !self.n_polls.is_multiple_of(3))
     }
 
-    /// Returns whether to read the announced slots. They are read if the node is isolated, if it
-    /// has recently announced a slot itself (other nodes may still be isolated), or if its records
-    /// in the `Connected` slot are blocked or overwritten.
+    /// Returns whether to read the announced slots. They are read if the node is isolated and the
+    /// other slots are contested, if it has recently announced a slot itself (other nodes may still
+    /// be isolated), or if its records in the `Connected` slot are blocked or overwritten.
     fn reads_announced(&self, minute: u64) -> bool {
         let has_announced = self.announced_in.is_some_and(|last| last + 1 >= minute);
-        self.is_isolated() || has_announced || self.is_record_suppressed
+        let is_contested = self.is_isolated() && minute <= self.contested_until;
+        is_contested || has_announced || self.is_record_suppressed
     }
 
     /// Returns the slots to poll. They include the previous minute's, because the current minute
@@ -326,6 +374,14 @@ impl Search {
             End::Complete if n_authors == 0 => DhtOutcome::PollEmpty,
             End::Complete => DhtOutcome::PollFound,
         });
+        self.contact = match end {
+            _ if !lacks_peers(&self.view) => DhtContact::Unknown,
+            _ if !poll.has_response => DhtContact::Silent,
+            // Responses from before the loss of the last peer are no evidence.
+            _ if self.contact == DhtContact::Unknown => DhtContact::Unknown,
+            End::Complete if n_authors == 0 && !self.is_brief() => DhtContact::Empty,
+            End::Complete | End::TimedOut => DhtContact::Responds,
+        };
         self.status.poll = Some(LastPoll { n_values: poll.values.len(), n_authors, end });
         match self.standby {
             Some(standby) => {
@@ -370,6 +426,9 @@ impl Search {
         let expects_changes = writes || self.is_isolated() && n_authors > 0;
         let more = if expects_changes { More::Soon } else { More::Later };
         self.schedule.on_polled(now.mono, more, self.rng.random());
+        if poll.has_response && self.contact == DhtContact::Unknown && lacks_peers(&self.view) {
+            self.schedule.hasten(now.mono);
+        }
         // Members that do not use the DHT miss their turns. A node that sees no record of another
         // member therefore polls on its own schedule instead of waiting for its turn.
         let is_shared = poll.is_shared && !self.is_record_suppressed && poll.n_merges == 0;
@@ -397,6 +456,11 @@ impl Search {
         };
         self.effects.push(Effect::Report { state, severity });
     }
+}
+
+/// Returns whether the node reaches no peer. A neighbour may be a mere observer.
+fn lacks_peers(view: &View) -> bool {
+    view.isolated || view.entries.is_empty()
 }
 
 fn minute_of(unix: Duration) -> u64 {

@@ -33,30 +33,24 @@ pub(super) struct Standby {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Finds the DHT nodes of the next minute's slot.
-    Locate,
-    /// Reads that slot again, and writes it. A young `mainline` client writes to most responders of
-    /// its last query, and a first query has some eighty.
+    /// Reads the next minute's slot, and writes it.
     Write,
     Check,
 }
 
 impl Standby {
-    /// Schedules the first step of `minute`. `spread` is a random number in 0..1.
+    /// Schedules the step of `minute`. `spread` is a random number in 0..1.
     pub(super) fn new(minute: u64, spread: f64, now: Now) -> Self {
         let (step, offset) = match minute % 2 {
             0 => (Step::Check, CHECK_AT),
-            _ => (Step::Locate, WRITE_AT),
+            _ => (Step::Write, WRITE_AT),
         };
         let unix = Duration::from_secs(minute * 60) + offset + SPREAD.mul_f64(spread);
         Self { step, minute, at: now.mono + unix.saturating_sub(now.unix).min(2 * AFTER) }
     }
 
     pub(super) fn next(self, spread: f64, now: Now) -> Self {
-        match self.step {
-            Step::Locate => Self { step: Step::Write, ..self },
-            Step::Write | Step::Check => Self::new(self.minute + 1, spread, now),
-        }
+        Self::new(self.minute + 1, spread, now)
     }
 
     pub(super) fn slot(self) -> SlotId {

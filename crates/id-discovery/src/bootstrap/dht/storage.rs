@@ -99,11 +99,11 @@ impl Storage for Dht {
         .boxed()
     }
 
-    fn get(&self, slot: &Slot) -> BoxStream<'static, Item> {
+    fn get(&self, slot: &Slot) -> BoxStream<'static, Option<Item>> {
         let (key, salt) = (slot.key().verifying_key().to_bytes(), slot.salt().to_vec());
         let client = self.client().map(stream::iter).flatten_stream();
         let items = client.flat_map(move |it| it.get(Queue::Reads, key, Some(salt.clone())));
-        items.map(|item| Item { seq: item.seq(), value: item.value().to_vec() }).boxed()
+        items.map(|item| item.map(|it| Item { seq: it.seq(), value: it.value().to_vec() })).boxed()
     }
 
     fn publish(&self, slot: &Slot, item: Item) -> BoxFuture<'static, Result<(), PublishError>> {

@@ -4,3 +4,4 @@ mod decisions;
 mod driver;
 mod fixture;
 mod simulation;
+mod walks;

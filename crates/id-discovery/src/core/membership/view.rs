@@ -150,6 +150,11 @@ impl View {
         peers
     }
 
+    /// Returns whether the network has a secret.
+    pub(crate) fn is_private(&self) -> bool {
+        self.knowledge.is_private
+    }
+
     /// Returns the configured bootstrap peers.
     pub(crate) fn configured(&self) -> impl Iterator<Item = &PublicKey> {
         self.knowledge.configured.iter().filter(|peer| **peer != self.own.node_id)

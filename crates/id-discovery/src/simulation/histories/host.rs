@@ -72,7 +72,7 @@ impl Host {
         Listing {
             view: self.view().expect("the host runs"),
             secrets: Some(&self.secrets),
-            channels: Channels { gossip: true, dht_or_dns: false, mdns: false },
+            channels: Channels { gossip: true, dht_or_dns: false, mdns: false, dht: None },
             now: self.params.clock(now),
         }
     }

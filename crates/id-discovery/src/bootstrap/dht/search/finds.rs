@@ -39,7 +39,7 @@ impl Search {
             return;
         }
         let Some(record) = self.records.open(&self.records.slot(slot), &item.value) else {
-            return self.stay_active(now);
+            return self.on_foreign_value(now);
         };
         if record.author == self.me {
             poll.covered.insert(slot);
@@ -51,7 +51,7 @@ impl Search {
         if !poll.add_author(record.author) {
             return;
         }
-        self.stay_active(now);
+        self.on_foreign_value(now);
         let is_other_partition = !self.is_isolated() && self.is_other_partition(&record, now);
         if !is_other_partition && let Some(poll) = &mut self.poll {
             poll.covered.insert(slot);

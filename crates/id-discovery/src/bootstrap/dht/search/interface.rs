@@ -16,6 +16,8 @@ pub(in crate::bootstrap::dht) enum Event {
     View(Arc<View>),
     /// The DHT returned an item of `slot`.
     Item { slot: SlotId, item: Item },
+    /// A DHT node responded without an item.
+    Empty,
     /// The DHT returned announcements of `minute`. Each port is a slot number.
     Announced { minute: u64, by: Vec<SocketAddrV4> },
     /// All queries of the poll have ended.
@@ -24,7 +26,8 @@ pub(in crate::bootstrap::dht) enum Event {
     Published(Result<(), PublishError>),
     /// The line to the DHT was measured.
     Line(Line),
-    /// The DHT has moved to other servers or was unreachable, and may lack this node's records.
+    /// The DHT has moved to other servers or was unreachable, or the clock was corrected. The
+    /// current slots may lack this node's records.
     Moved,
     /// [`super::Search::next_due`] has passed.
     Tick,

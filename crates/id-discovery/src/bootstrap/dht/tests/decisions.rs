@@ -15,7 +15,7 @@ use crate::{
         record::{SlotId, SlotKind},
         search::{Effect, Event, MAX_MERGES, MAX_NAMED, POLL_TIMEOUT, Severity, TRACKER_SEQ},
     },
-    core::{Counts, Role},
+    core::{Counts, Role, standing::DhtContact},
 };
 
 /// Returns a node with neighbours 1 and 2 and table entries 1 to 9, during a poll.
@@ -544,4 +544,79 @@ fn each_outcome_is_counted_once() {
     while published_in(&world.next()).is_empty() {}
     world.handle(Event::Published(Err(failed("full"))));
     assert!(counted().contains(&"leave_failed 2".to_owned()), "{:?}", counted());
+}
+
+fn polled(effects: &[Effect]) -> Vec<SlotKind> {
+    let slots = |effect: &Effect| match effect {
+        Effect::Poll(slots) => slots.clone(),
+        _ => Vec::new(),
+    };
+    effects.iter().flat_map(slots).map(|slot| slot.kind).collect()
+}
+
+#[test]
+fn first_poll_is_brief_and_the_second_follows_the_write() {
+    let mut world = World::at_start();
+    let effects = world.tick();
+    assert_eq!(polled(&effects), [Connected, Isolated, Isolated, Connected]);
+    assert_eq!((effects.len(), published_in(&effects)), (2, vec![Isolated]));
+    assert_eq!(polled(&world.handle(Event::PollEnded)), []);
+    let effects = world.handle(Event::Published(Ok(())));
+    assert!(polled(&effects).contains(&Tracker));
+}
+
+#[test]
+fn announced_slots_are_used_only_beside_values_of_others() {
+    let uses_announced = |effects: &[Effect]| {
+        let reads = effects.iter().any(|it| matches!(it, Effect::FindAnnounced { .. }));
+        (reads, announced_by(effects).len())
+    };
+    let mut world = World::at_start();
+    world.tick();
+    world.finds_in(Isolated, 0, &[]);
+    world.handle(Event::PollEnded);
+    assert_eq!(uses_announced(&world.handle(Event::Published(Ok(())))), (false, 0));
+    world.finds_value(vec![7; 500]);
+    world.handle(Event::PollEnded);
+    assert_eq!(uses_announced(&world.next_poll()), (true, 1));
+}
+
+#[test]
+fn successful_first_poll_spares_the_other_slots() {
+    let mut world = World::at_start();
+    world.tick();
+    assert_eq!(world.finds_in(Isolated, 1, &[]), ids([1]));
+    let mut effects = world.handle(Event::Published(Ok(())));
+    effects.extend(world.handle(Event::PollEnded));
+    effects.extend(world.set_view(&[1], &[1]));
+    assert_eq!(polled(&effects), []);
+    let effects = world.next_poll();
+    assert!(!effects.iter().any(|it| matches!(it, Effect::FindAnnounced { .. })), "{effects:?}");
+}
+
+#[test]
+fn contact_follows_the_responses() {
+    let mut world = World::at_start();
+    let mut after = |events: Vec<Event>| {
+        world.next_poll();
+        events.into_iter().for_each(|event| drop(world.handle(event)));
+        world.search.contact()
+    };
+    assert_eq!(after(vec![Event::Empty, Event::PollEnded]), DhtContact::Responds, "it was brief");
+    assert_eq!(after(vec![Event::Empty, Event::PollEnded]), DhtContact::Empty);
+    assert_eq!(after(vec![Event::PollEnded]), DhtContact::Silent);
+    assert_eq!(after(vec![Event::Empty]), DhtContact::Responds);
+}
+
+#[test]
+fn only_responses_after_the_loss_of_the_last_peer_are_evidence() {
+    let mut world = connected_and_polling();
+    world.handle(Event::Empty);
+    world.set_view(&[], &[1]);
+    assert!(!polled(&world.handle(Event::PollEnded)).is_empty(), "it polls again at once");
+    assert_eq!(world.search.contact(), DhtContact::Unknown);
+    world.handle(Event::Empty);
+    assert_eq!(world.search.contact(), DhtContact::Responds);
+    world.set_view(&[1], &[1]);
+    assert_eq!(world.search.contact(), DhtContact::Unknown);
 }

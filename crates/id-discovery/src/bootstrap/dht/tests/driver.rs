@@ -63,10 +63,10 @@ fn number_in(salt: &[u8]) -> Option<u16> {
 }
 
 impl Storage for MockDht {
-    fn get(&self, slot: &Slot) -> BoxStream<'static, Item> {
+    fn get(&self, slot: &Slot) -> BoxStream<'static, Option<Item>> {
         let item = |seed: &u16| {
             let value = Records::new(&network(), &key(*seed)).seal(slot, &[]).unwrap();
-            Item { seq: 1, value }
+            Some(Item { seq: 1, value })
         };
         let number = number_in(slot.salt());
         let authors = number.as_ref().map_or(&self.authors[..], std::slice::from_ref);
@@ -139,8 +139,10 @@ fn start_on(storage: impl FnOnce(MockDht) -> MockDht) -> Running {
     let (clock, view) = (Clock::start(), receiver.borrow().clone());
     let records = Records::new(&network(), &key(0));
     let search = Search::new(records, Role::Member, view, clock.now().mono, rand::random());
-    let (state, status) = watch::channel("starting".to_owned());
-    let running = run(search, storage, hanging_resolver(requests), clock, receiver, state);
+    let (line, status) = watch::channel("starting".to_owned());
+    let state = crate::bootstrap::dht::State { line, contact: watch::Sender::default() };
+    let (search, skews) = (search.with_full_polls(), stream::pending().boxed());
+    let running = run(search, storage, hanging_resolver(requests), clock, skews, receiver, state);
     let rendezvous =
         Channel { status, _running: crate::net::Supervisor::default().spawn("dht", running) };
     Running { rendezvous, requested, written, announced, _view: sender }

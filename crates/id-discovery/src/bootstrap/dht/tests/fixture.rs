@@ -108,7 +108,13 @@ pub(super) struct World {
 }
 
 impl World {
-    /// Returns an isolated member that has just started.
+    /// Returns an isolated member before its first poll.
+    pub(super) fn at_start() -> Self {
+        let (records, view) = (Records::new(&network(), &key(0)), Self::view(&[], &[], secs(0)));
+        Self { search: Search::new(records, Role::Member, view, secs(0), 1), mono: secs(0) }
+    }
+
+    /// Returns an isolated member whose first full poll is due.
     pub(super) fn new() -> Self {
         Self::with(Role::Member, &[], &[])
     }
@@ -117,7 +123,7 @@ impl World {
     pub(super) fn with(role: Role, neighbours: &[u16], known: &[u16]) -> Self {
         let view = Self::view(neighbours, known, secs(0));
         let records = Records::new(&network(), &key(0));
-        let mut search = Search::new(records, role, view.clone(), secs(0), 1);
+        let mut search = Search::new(records, role, view.clone(), secs(0), 1).with_full_polls();
         let unix = UNIX_START;
         if !neighbours.is_empty() {
             assert_eq!(search.handle(Event::View(view), Now { mono: secs(0), unix }), []);
