@@ -49,6 +49,9 @@ struct BoundEndpoint {
     /// The address lookup on the local network. It is added to the endpoint when a command first
     /// needs it.
     lan: Option<LanLookup>,
+    /// The same for the DHT.
+    #[cfg(feature = "dht")]
+    dht: Option<id_node::checkup::IdLookup>,
     /// The cache key, if later commands may reuse the endpoint.
     kept: Option<(Relays, Option<SecretKey>)>,
 }
@@ -126,8 +129,39 @@ impl CommandContext {
         }
     }
 
-    /// Lets `endpoint` find nodes on the local network, if one of `nodes` has no IP address.
+    /// Lets `endpoint` find the bare ids among `nodes` in the DHT. That is a third party, so it is
+    /// used only beside the public relays.
+    #[cfg(feature = "dht")]
+    pub(crate) fn locate_in_dht(
+        &self,
+        endpoint: &Endpoint,
+        network: &Network,
+        nodes: &[EndpointAddr],
+    ) {
+        // A bare id has been given all relays, since it may use any of them.
+        let is_bare =
+            |it: &&EndpointAddr| it.ip_addrs().next().is_none() && it.relay_urls().count() != 1;
+        let ids: Vec<_> = nodes.iter().filter(is_bare).map(|it| it.id).collect();
+        let mut bound = self.bound();
+        let Some(bound) = bound.iter_mut().find(|it| it.endpoint.id() == endpoint.id()) else {
+            return;
+        };
+        let is_public = |it: &(Relays, _)| it.0.servers == id_node::endpoint::Relay::Default;
+        if ids.is_empty() || !bound.kept.as_ref().is_some_and(is_public) {
+            return;
+        }
+        if let (None, Ok(lookups)) = (&bound.dht, endpoint.address_lookup()) {
+            lookups.add(bound.dht.insert(Default::default()).clone());
+        }
+        let policy = id_client::AddressPolicy::of_crawl(network, &endpoint.addr(), &[]);
+        bound.dht.as_ref().inspect(|it| it.search(id_node::DhtBootstrap::Public, policy, ids));
+    }
+
+    /// Lets `endpoint` find nodes in the DHT, and on the local network if one of `nodes` has no IP
+    /// address.
     pub(crate) fn locate(&self, endpoint: &Endpoint, network: &Network, nodes: &[EndpointAddr]) {
+        #[cfg(feature = "dht")]
+        self.locate_in_dht(endpoint, network, nodes);
         let is_forbidden = variable("ID_CLI_NO_MDNS").is_some_and(|it| it == "true");
         if is_forbidden || nodes.iter().all(|it| it.ip_addrs().next().is_some()) {
             return;
@@ -157,7 +191,13 @@ impl CommandContext {
     ) -> Result<Endpoint> {
         let options = EndpointOptions { secret_key, ..EndpointOptions::default() };
         let endpoint = relay.bind(options).await.context("can't open a socket")?;
-        self.bound().push(BoundEndpoint { endpoint: endpoint.clone(), lan: None, kept });
+        self.bound().push(BoundEndpoint {
+            endpoint: endpoint.clone(),
+            lan: None,
+            #[cfg(feature = "dht")]
+            dht: None,
+            kept,
+        });
         Ok(endpoint)
     }
 

@@ -9,18 +9,22 @@ mod probe;
 mod resume;
 mod rpc;
 mod shown;
+mod silence;
 mod verdict;
 
 use std::{io::stdout, num::NonZeroUsize, time::SystemTime};
 
 use anyhow::Result;
 use id_client::{
-    Client, Depth, Past, StartNode, StopReason, Verdict, id_proto::SignedAnnouncement,
+    Client, Depth, Past, Standing, StartNode, StopReason, Verdict, id_proto::SignedAnnouncement,
     iroh::Endpoint,
 };
 use tokio::time::Instant;
 
-use self::resume::{Frame, Journal};
+use self::{
+    resume::{Frame, Journal},
+    silence::Silence,
+};
 use super::node_state::TableWait;
 use crate::{
     cli::PeersArgs,
@@ -74,7 +78,11 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
             .extras
             .mark_unlisted(&outcome.document, |id| roster.member(id, unix_now()).is_some());
     }
+    let hidden = printer.hidden_note(&outcome.document, &outcome.extras);
     printer.finish(&outcome.document, &outcome.extras)?;
+    if settings.output.progress.prints_notes() {
+        hidden.iter().for_each(|note| stderr::note(note));
+    }
     warn_of_incomplete_tags(&outcome);
     ctx.learn(&settings.network, &outcome.document);
     let exit = verdict::report_outcome(&outcome, &settings.output);
@@ -129,6 +137,9 @@ async fn attempt(
     if let Source::Rpc(seeds) = &settings.source {
         if settings.mdns {
             ctx.locate(&endpoint, &settings.network, seeds);
+        } else {
+            #[cfg(feature = "dht")]
+            ctx.locate_in_dht(&endpoint, &settings.network, seeds);
         }
         let ready = async {
             let timeout = settings.limits.timeout;
@@ -166,6 +177,7 @@ async fn attempt(
         settings,
         interrupt,
         resumed,
+        silence: None,
     };
     let outcome = match &settings.source {
         Source::Rpc(seeds) => search.crawl(header, seeds, first.as_ref()).await?,
@@ -247,6 +259,8 @@ struct Search<'a> {
     printer: Printer,
     /// The `--resume` journal, and the responses already in it.
     resumed: Option<(Journal, Past)>,
+    /// Why a listener has heard nobody so far.
+    silence: Option<Silence>,
 }
 
 /// The result of a search.
@@ -260,4 +274,8 @@ struct Outcome {
     found: Vec<SignedAnnouncement>,
     /// The error of a failed or partial import.
     not_handed: Option<CliError>,
+    /// Why a listener has heard nobody.
+    silence: Option<Silence>,
+    /// The standing of a node that lists only itself, if it explains that.
+    lone: Option<Standing>,
 }

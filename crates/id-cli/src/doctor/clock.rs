@@ -1,4 +1,4 @@
-//! Step `clock`: the clock offset from the peers.
+//! Step `clock`: the clock offset from the peers, or else from the relay.
 
 use super::{
     Finding, Step, counted,
@@ -13,6 +13,9 @@ const MAX_OFFSET_SECS: u64 = 120;
 /// The allowance for response latency, in seconds. Origin: the longest query timeout.
 const SLACK_SECS: u64 = 10;
 
+const ENABLE_NTP: &str = "enable NTP; `timedatectl` shows whether it is on";
+const SET_CLOCK: &str = "set the clock, preferably by NTP; `timedatectl` shows whether NTP is on";
+
 pub(super) fn judge(facts: &Facts) -> Finding {
     let mut offsets: Vec<i64> =
         facts.answers().filter_map(|(_, answer)| Some(offset(answer, answer.announced?))).collect();
@@ -20,7 +23,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     // Of two middle offsets, the one that speaks for this clock.
     let middle = offsets.get(offsets.len().saturating_sub(1) / 2..=offsets.len() / 2);
     let Some(&median) = middle.and_then(|it| it.iter().min_by_key(|it| it.unsigned_abs())) else {
-        return Finding::skipped(STEP, "no peer answered with its time");
+        return by_relay(facts.relays.iter().find_map(|it| it.secs_ahead));
     };
     let n_wrong = offsets.iter().filter(|it| it.unsigned_abs() > MAX_OFFSET_SECS).count();
     let whose = whose(offsets.len());
@@ -39,7 +42,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (1..=MAX_OFFSET_SECS, _) => Finding::warning(
             STEP,
             format!("differs by about {} s from {whose}", median.unsigned_abs()),
-            "enable NTP; `timedatectl` shows whether it is on",
+            ENABLE_NTP,
         ),
         (secs, is_ahead) => {
             let direction = if is_ahead { "ahead of" } else { "behind" };
@@ -55,10 +58,33 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                     1 => {
                         "run `date -u` on both machines, and set the wrong clock, preferably by NTP"
                     }
-                    _ => "set the clock, preferably by NTP; `timedatectl` shows whether NTP is on",
+                    _ => SET_CLOCK,
                 },
             )
         }
+    }
+}
+
+/// Judges the clock by how many seconds it is ahead of the relay's.
+fn by_relay(secs_ahead: Option<i64>) -> Finding {
+    let Some(secs) = secs_ahead else {
+        return Finding::skipped(STEP, "no peer answered with its time");
+    };
+    let direction = if secs > 0 { "ahead of" } else { "behind" };
+    match secs.unsigned_abs() {
+        0..=SLACK_SECS => Finding::ok(STEP, "agrees with that of the relay"),
+        secs @ ..=MAX_OFFSET_SECS => {
+            Finding::warning(STEP, format!("is about {secs} s {direction} the relay's"), ENABLE_NTP)
+        }
+        secs => Finding::fault(
+            STEP,
+            format!(
+                "this clock is about {} {direction} the relay's, so this node and its peers may \
+                 reject each other's announcements",
+                in_words(secs)
+            ),
+            SET_CLOCK,
+        ),
     }
 }
 
@@ -99,5 +125,18 @@ fn refused(facts: &Facts) -> String {
         String::new()
     } else {
         format!("; it has refused {n} announcements for their timestamp")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::Verdict;
+
+    #[test]
+    fn relay_tells_the_time_without_a_peer() {
+        let verdicts = [None, Some(-1), Some(60), Some(-3600)].map(|it| by_relay(it).verdict);
+        assert_eq!(verdicts, [Verdict::Skipped, Verdict::Ok, Verdict::Warning, Verdict::Fault]);
+        assert!(by_relay(Some(3600)).seen.contains("1.0 h ahead of the relay's"));
     }
 }

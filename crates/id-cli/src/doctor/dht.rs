@@ -1,6 +1,9 @@
 //! Step `dht`: whether records can be stored and read.
 
-use super::{Finding, Step, facts::Facts};
+use super::{
+    Finding, Step,
+    facts::{Facts, Name},
+};
 
 const STEP: Step = Step::Dht;
 
@@ -8,6 +11,21 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     let Some(dht) = &facts.dht else {
         return Finding::skipped(STEP, "not used");
     };
+    if !dht.has_answered && facts.routes.v4.is_none() && facts.routes.v6.is_some() {
+        return Finding::fault(
+            STEP,
+            "the DHT needs IPv4, and this machine has only IPv6",
+            "name a peer in --bootstrap or --bootstrap-dns, and pass --no-dht",
+        );
+    }
+    if dht.n_bootstrap == 0 && facts.names.iter().any(Name::is_filtered) {
+        return Finding::fault(
+            STEP,
+            "a DNS filter blocks the names of the DHT's bootstrap nodes",
+            "allow the names that the step dns lists. Meanwhile use --bootstrap, --bootstrap-dns \
+             or mDNS",
+        );
+    }
     if dht.n_bootstrap == 0 {
         return Finding::fault(
             STEP,

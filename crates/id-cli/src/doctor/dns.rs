@@ -21,7 +21,10 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (_, bad) => Finding::warning(
             STEP,
             format!("{} of {} names don't resolve: {}", bad.len(), facts.names.len(), listed(bad)),
-            "check the spelling of the names, and their DNS records",
+            match bad.iter().any(|name| name.is_filtered()) {
+                true => "allow these names in the filter, such as Pi-hole or AdGuard",
+                false => "check the spelling of the names, and their DNS records",
+            },
         ),
     }
 }

@@ -177,6 +177,15 @@ pub(crate) struct Name {
     pub(crate) resolved: Result<(), String>,
 }
 
+impl Name {
+    /// The error of a name that resolves to 0.0.0.0 or `::`.
+    pub(crate) const FILTERED: &str = "a DNS filter blocks it";
+
+    pub(super) fn is_filtered(&self) -> bool {
+        self.resolved.as_ref().is_err_and(|it| it == Self::FILTERED)
+    }
+}
+
 /// This machine's public addresses and NAT behaviour, as relays report them.
 #[derive(Debug)]
 pub(crate) struct Outside {
@@ -193,6 +202,8 @@ pub(crate) struct Outside {
 pub(crate) struct Relay {
     pub(crate) url: String,
     pub(crate) state: RelayState,
+    /// How many seconds this machine's clock is ahead of the relay's, if that was asked.
+    pub(crate) secs_ahead: Option<i64>,
 }
 
 /// The state of the connection to a relay.

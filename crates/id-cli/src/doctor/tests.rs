@@ -118,7 +118,7 @@ fn name(resolved: Result<(), String>) -> Name {
 }
 
 fn relay(state: RelayState) -> Relay {
-    Relay { url: "https://relay.example/".to_owned(), state }
+    Relay { url: "https://relay.example/".to_owned(), state, secs_ahead: None }
 }
 
 fn dht() -> DhtCheck {

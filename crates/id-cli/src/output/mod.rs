@@ -33,6 +33,10 @@ use crate::filter::PeerFilter;
 pub(crate) const TOOL: Tool =
     Tool { name: env!("CARGO_PKG_NAME"), version: env!("CARGO_PKG_VERSION") };
 
+/// Maximum number of gone peers that the plain table of a public network lists. Origin: a few are
+/// likely the user's own machines, and more would bury the live ones.
+const MAX_GONE_STRANGERS: usize = 3;
+
 /// The output format of `peers`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -119,9 +123,24 @@ impl<W: Write> Printer<W> {
         if self.only.is_of(&peer, &extras) { lines.peer_with(&peer, &extras) } else { Ok(()) }
     }
 
+    /// Returns a note on the gone peers that [`Self::finish`] only counts.
+    pub(crate) fn hidden_note(&self, document: &Document, extras: &Extras) -> Option<String> {
+        let n_gone = extras.absence.as_ref()?.gone.len();
+        let is_plain = matches!(self.how, PrintMode::AtEnd(Format::Table, _))
+            && self.detail == Detail::Usual
+            && self.only == PeerFilter::default();
+        (is_plain && !document.header.network.private && n_gone > MAX_GONE_STRANGERS)
+            .then(|| format!("{n_gone} nodes have come and gone; -v lists them"))
+    }
+
     /// Prints the rest.
     pub(crate) fn finish(self, document: &Document, extras: &Extras) -> io::Result<()> {
-        let some = (self.only != PeerFilter::default()).then(|| self.select(document, extras));
+        let hides_gone = self.hidden_note(document, extras).is_some();
+        let mut some = (self.only != PeerFilter::default() || hides_gone)
+            .then(|| self.select(document, extras));
+        some.iter_mut()
+            .filter(|_| hides_gone)
+            .for_each(|(_, extras)| extras.absence.iter_mut().for_each(|it| it.gone.clear()));
         let (document, extras) = some.as_ref().map_or((document, extras), |it| (&it.0, &it.1));
         match self.how {
             PrintMode::AtEnd(format, out) => render(

@@ -1,7 +1,10 @@
 //! The `peers` table: plain text that is never coloured, and wrapped only for a terminal. Only
 //! large tags are abridged.
 
-use std::io::{self, Write};
+use std::{
+    collections::BTreeSet,
+    io::{self, Write},
+};
 
 use id_client::id_proto::services::{Health, Offer};
 use id_render::{Document, Extras, GonePeer, Peer, health_symbol, text};
@@ -45,6 +48,11 @@ pub(crate) fn render(
         (Some(absence), Detail::All) => absence.all().collect(),
     };
     gone.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
+    // Only their ids tell live peers of one name apart.
+    let mut names = BTreeSet::new();
+    let shows_ids = detail == Detail::All
+        || !peers.iter().filter_map(|it| it.name.as_ref()).all(|name| names.insert(name));
+    let columns = |extras, detail, shows_commits| columns(extras, detail, shows_ids, shows_commits);
     let mut table = grid(&peers, &gone, columns(extras, detail, true));
     let is_wider = |table: &Grid, max| detail == Detail::Usual && table.width() > max;
     if is_wider(&table, max_width.map_or(WIDTH, |it| it.min(WIDTH))) {
@@ -88,7 +96,12 @@ fn column<'a>(
     Column { title, is_number: false, peer: Box::new(peer), gone: Box::new(gone) }
 }
 
-fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'_>> {
+fn columns(
+    extras: &Extras,
+    detail: Detail,
+    shows_ids: bool,
+    shows_commits: bool,
+) -> Vec<Column<'_>> {
     let none = |_: &GonePeer| text::string(None);
     let number =
         |title, peer: fn(&Peer) -> String| Column { is_number: true, ..column(title, peer, none) };
@@ -96,7 +109,7 @@ fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'
     let cell = |text: Option<String>| text::string(text.as_deref());
     let mut columns =
         vec![column("NAME", |it| name(&it.name, &it.node_id), |it| name(&it.name, &it.node_id))];
-    if detail == Detail::All {
+    if shows_ids {
         let short = |id: &str| text::short_id(id).to_owned();
         columns.push(column("NODE", move |it| short(&it.node_id), move |it| short(&it.node_id)));
     }
@@ -199,6 +212,15 @@ mod tests {
         let mut out = Vec::new();
         render(document, &extras, (detail, None), &mut out).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn equal_names_add_the_ids() {
+        let mut document = samples::partial();
+        assert!(!shown(&document, Detail::Usual).contains("NODE"));
+        document.peers.iter_mut().for_each(|peer| peer.name = Some("attic".to_owned()));
+        let shown = shown(&document, Detail::Usual);
+        assert!(document.peers.iter().all(|it| shown.contains(text::short_id(&it.node_id))));
     }
 
     #[test]

@@ -88,14 +88,19 @@ proptest! {
         peers in vec((select(&STATES[..]), 0..TAGS.len()), 0..9),
         status in subsequence(STATES.map(|it| it.1).to_vec(), 0..3),
         tags in subsequence(FILTERS.to_vec(), 0..3),
+        is_private: bool,
     ) {
         let table: Vec<_> = (1..).zip(&peers).map(|(n, it)| (announcement(n, TAGS[it.1]), it.0.0)).collect();
         let only = PeerFilter { status, tags: tags.iter().map(|it| it.0.parse().unwrap()).collect() };
         for source in [SourceKind::Rpc, SourceKind::Gossip] {
-            let (document, extras) = collect(&table, source);
+            let (mut document, extras) = collect(&table, source);
+            document.header.network.private = is_private;
+            let n_gone = peers.iter().filter(|it| !it.0.0.is_present()).count();
+            let counts_gone = !is_private && n_gone > 3 && only == PeerFilter::default();
             for format in Format::value_variants() {
                 let text = printed(*format, &only, &document, &extras);
-                let marks_gone = !matches!(format, Format::Tsv | Format::Dot | Format::Graphml);
+                let marks_gone = !matches!(format, Format::Tsv | Format::Dot | Format::Graphml)
+                    && !(counts_gone && *format == Format::Table);
                 for (n, ((state, word), its_tags)) in (1..).zip(&peers) {
                     let by_default = only.status.is_empty() && (state.is_present() || marks_gone);
                     let is_wanted = (by_default || only.status.contains(word))

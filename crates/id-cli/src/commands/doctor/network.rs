@@ -61,6 +61,9 @@ async fn resolve(host_port: String, purpose: &'static str) -> Name {
     let resolved = match timeout(NAME_TIMEOUT, lookup_host(&host_port)).await {
         Err(_) => Err("no answer in time".to_owned()),
         Ok(Err(error)) => Err(error.to_string()),
+        Ok(Ok(addrs)) if addrs.iter().any(|it| it.ip().is_unspecified()) => {
+            Err(Name::FILTERED.to_owned())
+        }
         Ok(Ok(addrs)) => addrs.first().map(drop).ok_or_else(|| "no address".to_owned()),
     };
     let name = host_port.rsplit_once(':').map_or(host_port.as_str(), |(host, _)| host).to_owned();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use id_client::iroh::{Endpoint, RelayUrl, Watcher, endpoint::RelayStatus};
 use id_node::{
+    checkup::seconds_ahead,
     endpoint::{Relay as Chosen, configured_proxy},
     lookup_host,
 };
@@ -30,11 +31,17 @@ pub(super) async fn look(doctor: &DoctorRun) -> (Vec<Relay>, Option<Outside>) {
         return (Vec::new(), None);
     }
     let (urls, proxy) = (relay.urls(), configured_proxy(relay));
-    within("relays", async {
-        tokio::join!(states(&doctor.endpoint, &urls, proxy), outside(&doctor.endpoint, relay))
-    })
-    .await
-    .unwrap_or_default()
+    let relays = async {
+        let mut relays = states(&doctor.endpoint, &urls, proxy).await;
+        if let Some(home) = relays.iter_mut().find(|it| it.state == RelayState::Connected) {
+            home.secs_ahead =
+                timeout(TCP_TIMEOUT, seconds_ahead(&doctor.endpoint)).await.ok().flatten();
+        }
+        relays
+    };
+    within("relays", async { tokio::join!(relays, outside(&doctor.endpoint, relay)) })
+        .await
+        .unwrap_or_default()
 }
 
 /// Returns the state of each relay.
@@ -66,7 +73,7 @@ async fn states(endpoint: &Endpoint, urls: &[RelayUrl], proxy: Option<String>) -
 }
 
 fn named(url: &RelayUrl, state: RelayState) -> Relay {
-    Relay { url: url.to_string(), state }
+    Relay { url: url.to_string(), state, secs_ahead: None }
 }
 
 /// Waits until the home relay is connected.

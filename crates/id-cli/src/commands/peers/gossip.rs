@@ -14,10 +14,10 @@ use id_client::{
 use id_node::{DhtBootstrap, HostConfig, NodeConfig, Observer, endpoint::Relay};
 use tokio::time::{Instant, interval, sleep_until, timeout};
 
-use super::{Outcome, Search};
+use super::{Outcome, Search, Silence};
 use id_render::{Absence, Document, Extras, Header, model::Heard};
 
-use crate::{commands::node_state::absence, exit::CliError};
+use crate::{commands::node_state::absence, exit::CliError, stderr};
 
 /// Interval for checking `--max-peers` and updating the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -89,7 +89,17 @@ impl Search<'_> {
         extras.n_omitted = n_omitted;
         extras.apply_verdict(&mut document, &verdict);
         let found = heard.entries.into_iter().map(|entry| entry.announcement).collect();
-        Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
+        let silence = self.silence;
+        Ok(Outcome {
+            document,
+            extras,
+            stopped_by,
+            verdict,
+            found,
+            not_handed: None,
+            silence,
+            lone: None,
+        })
     }
 
     /// Requests the gone peers of a start node. Fails only if that node has responded before: one
@@ -184,12 +194,26 @@ impl Search<'_> {
                     n if n > max_peers => return Some(StopReason::MaxPeers),
                     // Leave half of the timeout for the crawl, which finds the remaining peers.
                     1.. if self.settings.crawls && self.started.elapsed() >= self.settings.limits.timeout / 2 => return None,
+                    0 => self.explain_silence(observer),
                     n => self.progress.on_known(n),
                 },
                 () = sleep_until(deadline) => return Some(StopReason::Timeout),
                 () = self.interrupt.asked() => return Some(StopReason::Interrupted),
                 () = self.progress.tick() => {}
             }
+        }
+    }
+
+    /// Says why nobody is heard, as soon as that is known. A node may still appear until the timeout.
+    fn explain_silence(&mut self, observer: &Observer) {
+        self.progress.on_known(0);
+        let has_relays = self.settings.relay.servers != Relay::Disabled;
+        let silence = Silence::of(observer.dht_contact(), &self.endpoint, has_relays);
+        let before = std::mem::replace(&mut self.silence, silence);
+        if let Some(new) = silence.filter(|it| Some(*it) != before)
+            && self.settings.output.progress.prints_notes()
+        {
+            self.progress.aside(|| stderr::note(&format!("{}; still listening", new.cause())));
         }
     }
 

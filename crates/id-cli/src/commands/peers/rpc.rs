@@ -6,7 +6,7 @@ use anyhow::Result;
 use futures::future::OptionFuture;
 use id_client::{
     Appraisal, Crawl, CrawlEvent, CrawlReport, Crawler, Endpoints, Limits, PathKind, PeerStatus,
-    Route, StartNode, StopReason,
+    Route, Session, Standing, StandingState, StartNode, StopReason,
     id_proto::{PeerRoute, SignedAnnouncement, iroh_base::EndpointAddr},
 };
 use id_node::endpoint::{EndpointOptions, Hubs};
@@ -110,7 +110,20 @@ impl Search<'_> {
         let stopped_by = report.stopped_by;
         let found = self.settings.handover.as_ref().map(|_| announcements(report));
         let found = found.unwrap_or_default();
-        Ok(Outcome { document, extras, stopped_by, verdict, found, not_handed: None })
+        let lone = match session.filter(|_| verdict.is_complete() && document.peers.len() == 1) {
+            Some(session) => timeout(time_left, lone_standing(session)).await.ok().flatten(),
+            None => None,
+        };
+        Ok(Outcome {
+            document,
+            extras,
+            stopped_by,
+            verdict,
+            found,
+            not_handed: None,
+            silence: None,
+            lone,
+        })
     }
 
     /// Returns the crawl's limits. The default limit on peers leaves room for the table of this
@@ -167,6 +180,12 @@ impl Search<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// Returns the node's standing if it is alone for a reason that its owner can remove.
+async fn lone_standing(session: &Session) -> Option<Standing> {
+    let standing = Standing::take_from(&mut session.status().await.ok()?.channels)?;
+    Some(standing).filter(|it| it.state == StandingState::Alone && it.advice.is_some())
 }
 
 /// Shows the routes of this machine's node in place of the crawl's routes. The crawl's connections end

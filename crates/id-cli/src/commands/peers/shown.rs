@@ -66,8 +66,16 @@ pub(super) async fn run(args: &PeersArgs, node: &ShownNode, ctx: &CommandContext
     Printer::start(stdout(), output.format, output.only.clone(), detail, &document.header)?
         .with_max_width(wrap::stdout_width())
         .finish(&document, &extras)?;
-    let outcome =
-        Outcome { document, extras, stopped_by, verdict, found: Vec::new(), not_handed: None };
+    let outcome = Outcome {
+        document,
+        extras,
+        stopped_by,
+        verdict,
+        found: Vec::new(),
+        not_handed: None,
+        silence: None,
+        lone: None,
+    };
     warn_of_incomplete_tags(&outcome);
     Ok(verdict::report_outcome(&outcome, &output))
 }

@@ -6,7 +6,7 @@ use id_client::{
 };
 use id_node::settings::{LanOnly, running};
 
-use super::Outcome;
+use super::{Outcome, Silence};
 use crate::{
     commands::{hint, node_state::incomplete},
     exit::Exit,
@@ -19,6 +19,7 @@ use crate::{
 use id_render::{
     Agreement, Check, Document, Extras, Peer, Status,
     model::{Alone, LimitsInfo, SourceKind, Summary},
+    sanitize,
 };
 
 /// Prints the summary, warnings and errors, and returns the exit code.
@@ -59,6 +60,10 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &OutputSettings) -> Ex
     let warnings =
         warnings.chain(unchecked).chain(settings.only.mistake(document, &outcome.extras));
     warnings.for_each(|warning| stderr::warning(&warning));
+    if let Some(lone) = &outcome.lone {
+        stderr::warning(&sanitize::text(&lone.cause));
+        lone.advice.iter().for_each(|advice| stderr::hint(&sanitize::text(advice)));
+    }
     match exit {
         Exit::NoSource => report_no_source(outcome),
         Exit::Unmet => {
@@ -297,7 +302,7 @@ fn sole_source_warnings(document: &Document) -> Vec<String> {
     barren.iter().take(MAX_NAMED).map(said).chain(rest).collect()
 }
 
-fn report_no_source(Outcome { document, verdict, .. }: &Outcome) {
+fn report_no_source(Outcome { document, verdict, silence, .. }: &Outcome) {
     let answered = document.peers.iter().find(|peer| peer.status == Status::Answered);
     if let (Some(peer), Verdict::Failed(error)) = (answered, verdict) {
         stderr::failure(&format!(
@@ -320,10 +325,12 @@ fn report_no_source(Outcome { document, verdict, .. }: &Outcome) {
         }
         None => {
             let time = short_duration(document.crawl.duration_ms / 1000);
-            stderr::failure(&format!("no announcement received within {time}"));
-            stderr::hint(
+            let cause = silence.map(|it| format!(": {}", it.cause())).unwrap_or_default();
+            stderr::failure(&format!("no announcement received within {time}{cause}"));
+            stderr::hint(silence.map_or(
                 "start `id-node`, name a NODE or a --bootstrap peer, or increase --timeout",
-            );
+                Silence::advice,
+            ));
         }
     }
 }
@@ -351,6 +358,8 @@ mod tests {
             },
             found: Vec::new(),
             not_handed: None,
+            silence: None,
+            lone: None,
         }
     }
 
