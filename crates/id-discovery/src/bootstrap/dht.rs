@@ -41,7 +41,10 @@ use futures::{
 };
 use id_proto::iroh_base::PublicKey;
 use iroh::Endpoint;
-use tokio::{sync::watch, time::sleep_until};
+use tokio::{
+    sync::{mpsc, watch},
+    time::sleep_until,
+};
 use tracing::{debug, info, warn};
 
 pub(crate) use self::{
@@ -56,7 +59,11 @@ use self::{
 };
 use crate::{
     bootstrap::{Channel, Resolver},
-    core::{View, overlay::Source, standing::DhtContact},
+    core::{
+        View,
+        overlay::{Input, Source},
+        standing::DhtContact,
+    },
     net::{AnnounceAddrs, Clock},
 };
 
@@ -73,7 +80,7 @@ impl<F: Fn(PublicKey) -> BoxFuture<'static, ()> + Send + 'static> Resolve for F 
 /// Starts the DHT channel.
 pub(crate) fn search(dht: Dht, resolver: Resolver, contact: watch::Sender<DhtContact>) -> Channel {
     let (line, status) = watch::channel("starting".to_owned());
-    let state = State { line, contact };
+    let state = State { line, contact, core: resolver.found.clone() };
     let supervisor = resolver.context.supervisor.clone();
     let start = move || start(dht.clone(), resolver.clone(), state.clone());
     Channel { status, _running: supervisor.spawn_restarting("dht", start) }
@@ -84,6 +91,7 @@ pub(crate) fn search(dht: Dht, resolver: Resolver, contact: watch::Sender<DhtCon
 struct State {
     line: watch::Sender<String>,
     contact: watch::Sender<DhtContact>,
+    core: mpsc::Sender<Input<'static>>,
 }
 
 fn start(dht: Dht, resolver: Resolver, state: State) -> impl Future<Output = ()> {
@@ -166,6 +174,7 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
         mut skews: BoxStream<'static, Skew>,
     ) {
         let (mut changes, mut skew) = (self.storage.changes(), Skew::default());
+        let mut told_core = None;
         loop {
             let due = self.clock.instant(self.search.next_due());
             let event = tokio::select! {
@@ -199,7 +208,14 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
             for effect in self.search.handle(event, skew.correct(self.clock.now())) {
                 self.perform(effect);
             }
-            self.state.contact.send_replace(self.search.contact());
+            let contact = self.search.contact();
+            self.state.contact.send_replace(contact);
+            let is_online = matches!(contact, DhtContact::Responds | DhtContact::Empty);
+            if told_core != Some(is_online)
+                && self.state.core.try_send(Input::Online(is_online)).is_ok()
+            {
+                told_core = Some(is_online);
+            }
         }
     }
 

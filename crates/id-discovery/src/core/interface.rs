@@ -94,6 +94,8 @@ pub(crate) enum Input<'a> {
     RelayChanged,
     /// The endpoint has a new address, so connectivity may be back.
     AddressGained,
+    /// Whether the DHT has responded since this node has been without peers.
+    Online(bool),
     /// The endpoint's direct addresses.
     OwnAddrs(BTreeSet<SocketAddr>),
     /// A neighbour sees this node at `addr`.

@@ -124,6 +124,8 @@ pub struct Membership {
     policy: Arc<AddressPolicy>,
     /// The relays that the local endpoint may use.
     relays: Vec<RelayUrl>,
+    /// Whether the DHT shows that this node's connection works, although it has no peers.
+    is_online: bool,
     announcer: Announcer,
     table: Table,
     /// The topics by rank: that of the secret in use, then those of the other accepted secrets,
@@ -201,6 +203,7 @@ impl Membership {
             audits: Audits::new(audit_seed.into()),
             tags: TagSets::new(me),
             restart: None,
+            is_online: false,
             out,
             last_event: now.mono,
             config,

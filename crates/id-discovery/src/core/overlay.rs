@@ -229,6 +229,7 @@ impl Core {
             Input::RelayChanged => self.old_relay_until = now.mono + RECONNECT.old_relay_timeout,
             Input::AddressGained if self.membership.is_cut_off() => self.restart(now.mono),
             Input::AddressGained => {}
+            Input::Online(is_online) => self.membership.set_online(is_online),
             Input::OwnAddrs(addrs) => self.observed.set_own(addrs),
             Input::Observed { by, addr, was_dialled } => self.on_observed(by, addr, was_dialled),
             Input::Referral(peers) => {

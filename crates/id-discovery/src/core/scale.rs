@@ -25,6 +25,11 @@ pub(crate) const ENOUGH_NEIGHBOURS: usize = 4;
 /// 300 nodes, always using the minimum costs a sixth more processor time.
 const PEERS_PER_BATCH_TIME: u32 = 32;
 
+/// Returns whether `n_peers` can vanish at once without a fault of this node. A few strangers can.
+pub(crate) fn may_vanish_together(is_private: bool, n_peers: usize) -> bool {
+    !is_private && n_peers <= LARGE
+}
+
 /// The settings that the membership passes to a topic's gossip mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MeshPolicy {

@@ -9,6 +9,7 @@ use super::{
     Now, View,
     keyring::Secrets,
     roster::{Expiring, Removal, Roster},
+    scale::may_vanish_together,
 };
 
 /// How long after its start a node without peers counts as joining. Origin: a lookup in the DHT and
@@ -17,6 +18,10 @@ const SEARCH_TIME: Duration = Duration::from_secs(15);
 /// How long a node counts as joining if only mDNS can find a peer. Origin: it covers the repetition
 /// of the first query, which is sent after a second.
 const LOCAL_SEARCH_TIME: Duration = Duration::from_secs(2);
+
+/// How long a node whose DHT responds counts as joining while its peers are out of reach. Origin:
+/// the longest backoff of their dials, and a dial's timeout, twice.
+const VERDICT_TIME: Duration = Duration::from_secs(60);
 
 const NOBODY: &str = "no other node is known to run";
 const REJOIN: &str =
@@ -77,7 +82,7 @@ impl Listing<'_> {
             .and_then(|(roster, secrets)| off_roster(view, roster, secrets, now))
             .or_else(|| wrong_clock(view))
             .or_else(|| self.pending_work().map(|it| StandingState::Joining.because(it)))
-            .or_else(|| without_neighbour(view, roster, self.channels.dht, now))
+            .or_else(|| without_neighbour(view, roster, self.channels.dht, self.now))
             .unwrap_or_else(|| connected(view, self.secrets, now))
     }
 
@@ -189,7 +194,7 @@ fn without_neighbour(
     view: &View,
     roster: Option<&Roster>,
     dht: Option<DhtContact>,
-    now: u64,
+    now: Now,
 ) -> Option<Standing> {
     // The only neighbour may be an observer, such as `id-cli peers --gossip`.
     let has_lost_all = view.entries.is_empty() && view.has_missing();
@@ -201,9 +206,12 @@ fn without_neighbour(
         || view.awaited().next().is_some()
         || view.has_missing()
         || (view.n_gone() == 0 && view.configured().any(is_expected))
-        || roster.is_some_and(|it| it.members(now).any(|(id, _)| is_expected(id)));
+        || roster.is_some_and(|it| it.members(now.unix.as_secs()).any(|(id, _)| is_expected(id)));
     // Strangers come and go, so their absence blames this machine only if the DHT is silent too.
-    let misses_only_strangers = !view.is_private() && !view.configured().any(is_expected);
+    let misses_only_strangers = may_vanish_together(view.is_private(), view.entries.len())
+        && !view.configured().any(is_expected);
+    // A peer leaves the table when a dial of it has failed.
+    let is_undecided = || view.gone().any(|it| it.since.age(now.mono) < VERDICT_TIME);
     Some(match dht {
         Some(DhtContact::Silent) if !expects_peers => StandingState::Alone
             .because("no other node is known to run, and the DHT does not respond")
@@ -212,10 +220,14 @@ fn without_neighbour(
                  `id-cli doctor` tests it",
             ),
         _ if !expects_peers => StandingState::Alone.because(NOBODY),
-        Some(DhtContact::Responds | DhtContact::Empty) if misses_only_strangers => {
+        Some(DhtContact::Responds | DhtContact::Empty)
+            if misses_only_strangers && view.entries.is_empty() =>
+        {
             StandingState::Alone.because(NOBODY)
         }
-        Some(DhtContact::Unknown) if misses_only_strangers => {
+        Some(DhtContact::Unknown | DhtContact::Responds | DhtContact::Empty)
+            if misses_only_strangers && (view.entries.is_empty() || is_undecided()) =>
+        {
             StandingState::Joining.because("searching for peers")
         }
         _ => StandingState::Isolated.because("no known peer responds").advising(

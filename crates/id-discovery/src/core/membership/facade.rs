@@ -206,6 +206,10 @@ impl Membership {
         self.relays = relays.into_iter().take(MAX_RELAYS).collect();
     }
 
+    pub(crate) fn set_online(&mut self, is_online: bool) {
+        self.is_online = is_online;
+    }
+
     /// Returns where to dial an unheard peer whose last known address is `addr`.
     pub(crate) fn search_addr(&self, addr: EndpointAddr) -> EndpointAddr {
         at_relays(addr, &self.relays)

@@ -140,7 +140,11 @@ fn start_on(storage: impl FnOnce(MockDht) -> MockDht) -> Running {
     let records = Records::new(&network(), &key(0));
     let search = Search::new(records, Role::Member, view, clock.now().mono, rand::random());
     let (line, status) = watch::channel("starting".to_owned());
-    let state = crate::bootstrap::dht::State { line, contact: watch::Sender::default() };
+    let state = crate::bootstrap::dht::State {
+        line,
+        contact: watch::Sender::default(),
+        core: mpsc::channel(1).0,
+    };
     let (search, skews) = (search.with_full_polls(), stream::pending().boxed());
     let running = run(search, storage, hanging_resolver(requests), clock, skews, receiver, state);
     let rendezvous =

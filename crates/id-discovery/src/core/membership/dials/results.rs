@@ -15,6 +15,7 @@ use crate::core::membership::{
     peers::Evidence,
     table::{DialEnd, Dialled},
 };
+use crate::core::scale::may_vanish_together;
 
 impl Membership {
     pub(in crate::core::membership) fn on_probed(
@@ -41,12 +42,19 @@ impl Membership {
                 self.table.update(&peer, |it| it.last_dial = Some(dialled));
                 self.peers.apply(&peer, Evidence::FailedDial(dialled), now.mono);
                 self.out.stats.probes_failed += u64::from(dial.is_probe());
-                // An isolated node removes no peer, since the fault is probably its own.
+                // An isolated node removes no peer, since the fault is probably its own, unless the
+                // DHT shows otherwise.
+                let is_gone = self.is_isolated()
+                    && self.is_online
+                    && may_vanish_together(self.is_private(), self.table.len())
+                    && self.table.contains(&peer)
+                    && !self.configured.contains(&peer);
                 let is_stale = self.table.get(&peer).is_some_and(|it| self.is_stale(it, now.mono));
-                if is_stale
-                    && !self.is_isolated()
-                    && dial.is_probe()
-                    && dial.reasons[0] != DialReason::Challenged
+                if is_gone
+                    || is_stale
+                        && !self.is_isolated()
+                        && dial.is_probe()
+                        && dial.reasons[0] != DialReason::Challenged
                 {
                     self.remove(peer, Removal::ProbeFailed, now);
                 }

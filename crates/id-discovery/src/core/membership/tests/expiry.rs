@@ -316,3 +316,16 @@ fn gone_peer_retention_survives_a_restart() {
     world.run_for(HOUR);
     assert!(!world.node.is_gone(&peer.id()));
 }
+
+#[test]
+fn isolated_node_loses_a_few_strangers_only_while_it_is_online() {
+    for (is_online, n_others, is_kept) in [(true, 15, false), (false, 15, true), (true, 16, true)] {
+        let (mut world, peer) = probing();
+        assert!(!world.node.is_private());
+        (0..n_others).for_each(|seed| drop(world.meet(&mut Peer::new(10 + seed))));
+        world.handle(Event::NeighbourDown(world.neighbour()));
+        world.node.set_online(is_online);
+        world.probe_fails(&peer);
+        assert_eq!(world.has(&peer), is_kept, "online: {is_online}, {n_others} others");
+    }
+}
