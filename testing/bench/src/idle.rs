@@ -21,7 +21,7 @@ use super::{
 
 /// How long after its start a network is at rest. Origin: a node has then verified eight peers.
 const SETTLE: Duration = Duration::from_secs(300);
-/// Origin: a lookup ends at the closest twenty.
+/// Origin: more than a lookup asks.
 const N_DHT_SERVERS: u16 = 32;
 const RELAY_NAME: &str = "localhost";
 const CERTIFY: &str = include_str!("../../../packaging/relay/certify");
@@ -77,13 +77,11 @@ pub(super) fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Returns the published traffic with a relay or a DHT.
+/// Returns the published traffic with and without a relay.
 pub(super) fn rows(setup: &Setup) -> Result<Vec<Row>> {
     let cases = [
         (30, Server::None, "30 nodes without servers"),
         (30, Server::Relay, "30 nodes with a relay"),
-        (30, Server::Dht, "30 nodes with the DHT"),
-        (1, Server::Dht, "a lone node with the DHT"),
     ];
     nodes::side_by_side(&cases, |(n_nodes, server, name)| {
         let rate = run(setup, *n_nodes, *server)?.costs.kb_per_s;

@@ -22,7 +22,7 @@ const SETTING: &str = "setting";
 /// How often a scenario with a single time runs. Origin: the fewest runs that have a median.
 const N_RUNS: usize = 3;
 /// The name and the header of each table.
-const TABLES: [(&str, [&str; 3]); 11] = [
+const TABLES: [(&str, [&str; 3]); 12] = [
     ("forming", ["figure", "id", "Serf"]),
     ("thousand", ["figure", "id", ""]),
     ("overload", ["figure", "id", ""]),
@@ -30,6 +30,7 @@ const TABLES: [(&str, [&str; 3]); 11] = [
     ("faults", ["figure", "id", "Serf"]),
     ("settings", ["timeout or profile", "a crash is known to all after, s", "false events"]),
     ("rest", ["figure", "id", "Serf"]),
+    ("dht", ["figure", "id", ""]),
     ("large", ["figure", "id", ""]),
     ("crawl", ["figure", "`id-cli peers --json`", "bare work"]),
     ("services", ["figure", "id", "peer"]),
@@ -96,6 +97,7 @@ fn measure(
             true => faults::rest_rows(dir),
             false => idle::rows(&setup),
         })?,
+        "dht" => vec![rows_of("public-large")?],
         "large" => vec![large::rows(&Setup { window: Duration::from_secs(120), ..setup })?],
         "crawl" => vec![crawl::rows(&Programs::build(project)?, &tested.cli)?],
         "services" => vec![rows_of("service-throughput")?, rows_of("service-fleet")?],

@@ -26,6 +26,7 @@ mod outsiders;
 mod partition;
 mod presence;
 mod private;
+mod public;
 mod readers;
 mod readme;
 mod relay_access;
@@ -104,7 +105,13 @@ type Play = &'static (dyn Fn(&mut World) -> Result<Finding> + Sync);
 /// All scenarios, in the order in which the name `all` selects them.
 pub static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
     let families = heal::scenarios().chain(topologies::scenarios()).chain(setups::scenarios());
-    SINGLE.iter().copied().chain(families).chain(truth::scenarios()).collect()
+    SINGLE
+        .iter()
+        .copied()
+        .chain(families)
+        .chain(truth::scenarios())
+        .chain(public::scenarios())
+        .collect()
 });
 
 /// The flags of a private network.

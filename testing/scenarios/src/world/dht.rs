@@ -3,13 +3,16 @@
 use std::{path::Path, process::Command};
 
 use anyhow::{Result, ensure};
-use id_testbed::project::succeeds;
+use id_testbed::project::{pass, succeeds};
 
 use super::World;
-use crate::network::{DHT_HOST, Network};
+use crate::network::{DHT_HOST, Network, addr};
 
 /// Debian's interpreter, for which its package installs the module. The one in PATH may be another.
 const PYTHON: &str = "/usr/bin/python3";
+const LARGE_DHT: &str = include_str!("large_dht.py");
+/// The addresses of its nodes.
+const LARGE_DHT_RANGE: &str = "10.128.0.0/9";
 const LIBTORRENT_NODES: &str = include_str!("libtorrent_nodes.py");
 
 /// Which programs serve a DHT that means well.
@@ -70,6 +73,20 @@ impl World {
         let mut command = self.network.command(DHT_HOST, Path::new(PYTHON));
         command.args(["-c", LIBTORRENT_NODES]).args(Network::dht_servers());
         self.help_by("libtorrent", command)
+    }
+
+    /// Starts the model of a DHT of eight million nodes.
+    pub(crate) fn start_large_dht(&mut self) -> Result<()> {
+        let route = |host, args: &[&str]| {
+            pass(self.network.command(host, "ip".as_ref()).args(["route", "add"]).args(args))
+        };
+        route(DHT_HOST, &["local", LARGE_DHT_RANGE, "dev", "lo"])?;
+        for host in 1..=self.n_hosts() {
+            route(host, &[LARGE_DHT_RANGE, "via", &addr(DHT_HOST)])?;
+        }
+        let mut command = self.network.command(DHT_HOST, Path::new(PYTHON));
+        command.args(["-c", LARGE_DHT]);
+        self.help_by("dht", command)
     }
 
     /// Starts servers that are of no help, or worse.
