@@ -24,7 +24,7 @@ spec:
     metadata:
       labels: { app: id-node }
     spec:
-      # Lets peers outside the cluster reach the nodes. Remove both lines if there are none.
+      # Lets peers outside the cluster reach the nodes, and the kubelet probe them on loopback.
       hostNetwork: true
       # Without this, a pod on the host's network would use the machine's name servers.
       dnsPolicy: ClusterFirstWithHostNet
@@ -42,21 +42,21 @@ spec:
       containers:
         - name: id-node
           image: id-node:local
-          # In an IPv6 cluster, bind to [::].
-          args: [join, --file=/run/secrets/id/invitation, "--bind=0.0.0.0:4433", "--http=0.0.0.0:9479", "--bootstrap-dns=id-node:4433", --no-mdns]
+          # In an IPv6 cluster, --bind to [::]. Keep --http on loopback: it shows the members to any caller.
+          args: [join, --file=/run/secrets/id/invitation, "--bind=0.0.0.0:4433", "--http=127.0.0.1:9479", "--bootstrap-dns=id-node:4433", --no-mdns]
           env:
             - name: ID_NODE_NAME
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
           # The server starts after the join, which waits for up to ten minutes for a busy member.
           startupProbe:
-            httpGet: { path: /livez, port: 9479 }
+            httpGet: { host: 127.0.0.1, path: /livez, port: 9479 }
             periodSeconds: 2
             failureThreshold: 300
           livenessProbe:
-            httpGet: { path: /livez, port: 9479 }
+            httpGet: { host: 127.0.0.1, path: /livez, port: 9479 }
           readinessProbe:
             # A rollout waits until the new pod has joined, so a faulty one stops at the first pod.
-            httpGet: { path: "/readyz?min_peers=1", port: 9479 }
+            httpGet: { host: 127.0.0.1, path: "/readyz?min_peers=1", port: 9479 }
           volumeMounts:
             - { name: data, mountPath: /var/lib/id-node }
             - { name: secret, mountPath: /run/secrets/id, readOnly: true }
