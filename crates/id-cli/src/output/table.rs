@@ -6,8 +6,8 @@ use std::{
     io::{self, Write},
 };
 
-use id_client::id_proto::services::{Health, Offer};
-use id_render::{Document, Extras, GonePeer, Peer, health_symbol, text};
+use id_client::id_proto::services::{Health, Offer, ServiceName};
+use id_render::{Document, Extras, GonePeer, Peer, health_symbol, health_word, text};
 
 use super::columns::Grid;
 
@@ -143,7 +143,11 @@ fn columns(
             move |it| note(is_own(it), extras.is_hub(it)),
             |it| note(false, it.is_hub()),
         ),
-        column("SERVICES", |it| services(&extras.services_of(it)), |it| services(&it.services())),
+        column(
+            "SERVICES",
+            |it| services(&extras.services_of(it), |name| extras.is_unchecked(it, name)),
+            |it| services(&it.services(), |_| false),
+        ),
         match detail {
             Detail::Usual => column(
                 "TAGS",
@@ -170,10 +174,12 @@ fn note(is_own: bool, is_hub: bool) -> String {
 
 /// Formats each service as a health symbol and its name. The table has no colours, so the health is
 /// also spelt out, unless it is up or unreachable, which the STATUS column already shows.
-fn services(offers: &[Offer]) -> String {
-    let mark = |Offer { name, health, .. }: &Offer| match health {
-        Health::Up | Health::Unreachable => format!("{}{name}", health_symbol(*health)),
-        _ => format!("{}{name}:{}", health_symbol(*health), health.as_str()),
+fn services(offers: &[Offer], is_unchecked: impl Fn(&ServiceName) -> bool) -> String {
+    let mark = |Offer { name, health, .. }: &Offer| match health_word(*health, is_unchecked(name)) {
+        word if [Health::Up, Health::Unreachable].map(Health::as_str).contains(&word) => {
+            format!("{}{name}", health_symbol(*health))
+        }
+        word => format!("{}{name}:{word}", health_symbol(*health)),
     };
     let marks: Vec<_> = offers.iter().map(mark).collect();
     if marks.is_empty() { text::string(None) } else { marks.join(" ") }
