@@ -118,12 +118,13 @@ impl HubConfig {
         !known.is_empty() && known.iter().all(Known::is_off)
     }
 
-    /// Returns a global IPv4 address of each hub that relays for this node, other than `me`.
+    /// Returns the global IPv4 addresses of the hubs that relay for this node, other than `me`. A hub
+    /// may respond from any of its addresses, and a NAT admits only those that were contacted.
     pub(crate) fn ipv4_addrs(&self, me: PublicKey) -> Vec<SocketAddr> {
         let is_usable = |addr: &SocketAddr| addr.is_ipv4() && AddressPolicy::is_global(addr.ip());
         let known = self.lock();
         let hubs = known.iter().filter(|it| it.relays() && it.candidate.id != me);
-        hubs.filter_map(|it| it.candidate.addrs.iter().copied().find(is_usable)).collect()
+        hubs.flat_map(|it| it.candidate.addrs.iter().copied().filter(is_usable)).collect()
     }
 
     /// Returns the counters under their stable names.

@@ -110,14 +110,20 @@ impl Knocks {
 
     /// Knocks at `addr`, and waits for the response without a timeout.
     pub(crate) async fn request(&self, endpoint: &Endpoint, addr: SocketAddr) -> PublicKey {
-        let id = |message| if let Message::Id(id) = message { Some(id) } else { None };
+        let id = |from, message| match message {
+            Message::Id(id) if from == addr => Some(id),
+            _ => None,
+        };
         self.exchange(endpoint, addr, Message::Knock, id).await
     }
 
     /// Returns the address at which the node at `addr` sees the endpoint. Waits without a timeout.
+    ///
+    /// The response is a new dial, so a node with several addresses may send it from another one.
+    /// The nonce identifies it.
     pub(crate) async fn reflect(&self, endpoint: &Endpoint, addr: SocketAddr) -> SocketAddr {
         let nonce = rand::random();
-        let own = |message| match message {
+        let own = |_, message| match message {
             Message::Addr(it, own) if it == nonce => Some(own),
             _ => None,
         };
@@ -129,13 +135,13 @@ impl Knocks {
         endpoint: &Endpoint,
         addr: SocketAddr,
         request: Message,
-        accept: impl Fn(Message) -> Option<T>,
+        accept: impl Fn(SocketAddr, Message) -> Option<T>,
     ) -> T {
         let mut received = self.0.subscribe();
         attempt(endpoint, addr, request).await;
         loop {
             if let Ok((from, message)) = received.recv().await
-                && let Some(response) = accept(message).filter(|_| from == addr)
+                && let Some(response) = accept(from, message)
             {
                 return response;
             }
@@ -203,6 +209,36 @@ mod tests {
         let filter =
             move |it: &Incoming| filter.filter(it).unwrap_or(IncomingFilterOutcome::Reject);
         (knocks, Router::builder(endpoint().await).incoming_filter(Arc::new(filter)).spawn())
+    }
+
+    /// Sends a request to a node, and injects `responses`, each with its source address.
+    async fn with_responses<T>(
+        request: impl AsyncFnOnce(&Knocks, &Endpoint, SocketAddr) -> T,
+        responses: impl Fn(Message, SocketAddr) -> [(SocketAddr, Message); 2],
+    ) -> T {
+        let ((knocks, member), (hub_knocks, hub)) = tokio::join!(node(), node());
+        let (hub_addr, mut requests) =
+            (hub.endpoint().bound_sockets()[0], hub_knocks.0.subscribe());
+        let respond = async {
+            for response in responses(requests.recv().await.unwrap().1, hub_addr) {
+                knocks.0.send(response).unwrap();
+            }
+        };
+        let exchange =
+            async { tokio::join!(request(&knocks, member.endpoint(), hub_addr), respond) };
+        timeout(Duration::from_secs(30), exchange).await.unwrap().0
+    }
+
+    #[tokio::test]
+    async fn reflection_needs_the_nonce_and_an_id_needs_the_address() {
+        let [other, forged, seen] = [1, 2, 3].map(|n| SocketAddr::from(([192, 0, 2, n], 4433)));
+        let reflected = with_responses(Knocks::reflect, |request, hub| {
+            let Message::AddrRequest(nonce) = request else { panic!("{request:?}") };
+            [(hub, Message::Addr(nonce.map(|it| !it), forged)), (other, Message::Addr(nonce, seen))]
+        });
+        assert_eq!(reflected.await, seen);
+        let ids = |_, hub| [(other, Message::Id(id(1))), (hub, Message::Id(id(2)))];
+        assert_eq!(with_responses(Knocks::request, ids).await, id(2));
     }
 
     #[tokio::test]
