@@ -23,7 +23,8 @@ async fn main() -> Result<()> {
         .bootstrap(peers.iter().flat_map(|peer| peer.addrs().to_vec()))
         .spawn()
         .await?;
-    let router = id.register(Router::builder(endpoint.clone()))?.spawn();
+    let router = Router::builder(endpoint.clone()).incoming_filter(id.incoming_filter());
+    let router = id.register(router)?.spawn();
     println!("others join by: address_book NAME [KEY=VALUE]… {}", id.ticket());
 
     let mut events = id.events();

@@ -34,7 +34,8 @@ async fn main() -> Result<()> {
         .bootstrap(friends.iter().flat_map(|friend| friend.addrs().to_vec()))
         .spawn()
         .await?;
-    let router = id.register(Router::builder(endpoint.clone()))?;
+    let router = Router::builder(endpoint.clone()).incoming_filter(id.incoming_filter());
+    let router = id.register(router)?;
     let router = router.accept(WHISPER, id.members_only(Whisper)).spawn();
     println!("others join by: chat NAME {}", id.ticket());
 

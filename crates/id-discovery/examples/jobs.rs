@@ -37,7 +37,8 @@ async fn main() -> Result<()> {
         .bootstrap(peers.iter().flat_map(|peer| peer.addrs().to_vec()))
         .spawn()
         .await?;
-    let router = id.register(Router::builder(endpoint.clone()))?;
+    let router = Router::builder(endpoint.clone()).incoming_filter(id.incoming_filter());
+    let router = id.register(router)?;
     let router = match role.as_str() {
         "work" => router.accept(COUNT_PRIMES, id.members_only(Worker)).spawn(),
         "count-primes" => router.spawn(),

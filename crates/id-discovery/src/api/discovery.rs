@@ -82,6 +82,9 @@ impl Discovery {
     /// The router's other protocols are open to any caller, unless their handlers are wrapped in
     /// [`Discovery::members_only`].
     ///
+    /// Also give the router [`Discovery::incoming_filter`]. This method does not, because that would
+    /// replace a filter of the application.
+    ///
     /// # Errors
     ///
     /// Fails if the router belongs to another endpoint, or the protocols are served already.
@@ -103,7 +106,8 @@ impl Discovery {
     /// ```no_run
     /// # use id_discovery::iroh::protocol::{ProtocolHandler, Router};
     /// # fn serve(id: &id_discovery::Discovery, handler: impl ProtocolHandler) -> Result<(), Box<dyn std::error::Error>> {
-    /// let router = id.register(Router::builder(id.endpoint().clone()))?;
+    /// let router = Router::builder(id.endpoint().clone()).incoming_filter(id.incoming_filter());
+    /// let router = id.register(router)?;
     /// let router = router.accept(b"my/protocol/1", id.members_only(handler)).spawn();
     /// # Ok(())
     /// # }
@@ -148,10 +152,16 @@ impl Discovery {
         self.0.host().accept(alpns, None)
     }
 
-    /// Returns a filter for [`RouterBuilder::incoming_filter`] that limits connection floods.
+    /// Returns the filter for [`RouterBuilder::incoming_filter`], which every router should have.
     ///
-    /// It also ignores [dials](Self::connect) that are meant for another node with the same address,
-    /// which this node would otherwise cause to fail.
+    /// - It limits connection floods.
+    /// - It ignores [dials](Self::connect) that are meant for another node with the same address,
+    ///   which this node would otherwise cause to fail.
+    /// - It receives the outer IPv4 address that a hub reports. Without that, the traffic between a
+    ///   dual-stack node behind NAT and a peer with only IPv4 can stay on the hub.
+    ///
+    /// An application with a filter of its own should call this one first, and return any outcome
+    /// other than `Accept`.
     pub fn incoming_filter(&self) -> IncomingFilter {
         self.0.host().incoming_filter()
     }
