@@ -87,7 +87,7 @@ pub async fn connect_watched(
     alpn: &[u8],
 ) -> Result<Connection, ConnectError> {
     let (id, peer) = (peer.id, with_hubs(endpoint, dialable(endpoint, peer)));
-    let error = match endpoint.connect_with_opts(peer, alpn, ConnectOptions::new()).await?.await {
+    let error = match handshake(endpoint, &peer, alpn, &ConnectOptions::new(), |it| it).await? {
         Err(error) if is_tls_failure(&error) => error,
         result => return Ok(result?),
     };
@@ -129,7 +129,7 @@ async fn dial_with_target_alpn(
     options: ConnectOptions,
 ) -> Result<Connection, ConnectError> {
     let options = options.with_additional_alpns(vec![target_alpn(&peer.id)]);
-    Ok(endpoint.connect_with_opts(peer, alpn, options).await?.await?)
+    Ok(handshake(endpoint, &peer, alpn, &options, |it| it).await??)
 }
 
 /// Returns whether a connection attempt names a node other than `me`. Such an attempt must be

@@ -2,7 +2,12 @@
 
 use std::net::SocketAddr;
 
-use id_client::{Client, id_proto::version::META_ALPN, iroh::EndpointAddr};
+use id_client::{
+    Client,
+    advanced::connect_watched,
+    id_proto::version::META_ALPN,
+    iroh::{Endpoint, EndpointAddr},
+};
 use tokio::net::UdpSocket;
 
 use crate::server::bind;
@@ -27,6 +32,16 @@ async fn forward(front: UdpSocket, server: SocketAddr) {
 
 #[tokio::test]
 async fn dial_is_repeated_if_its_token_is_refused() {
+    with_refused_token(async |it, addr| drop(Client::new(it).connect(addr).await.unwrap())).await;
+}
+
+#[tokio::test]
+async fn watched_dial_is_repeated_if_its_token_is_refused() {
+    with_refused_token(async |it, addr| drop(connect_watched(&it, addr, META_ALPN).await.unwrap()))
+        .await;
+}
+
+async fn with_refused_token(dial: impl AsyncFnOnce(Endpoint, EndpointAddr)) {
     let (server, endpoint) = (bind(Some(META_ALPN)).await, bind(None).await);
     let front = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let addr = EndpointAddr::new(server.id()).with_ip_addr(front.local_addr().unwrap());
@@ -42,7 +57,7 @@ async fn dial_is_repeated_if_its_token_is_refused() {
         }
     };
     tokio::select! {
-        session = Client::new(endpoint.clone()).connect(addr) => drop(session.unwrap()),
+        () = dial(endpoint.clone(), addr) => {}
         () = forward(front, server.bound_sockets()[0]) => unreachable!(),
         () = busy_server => unreachable!(),
     }
