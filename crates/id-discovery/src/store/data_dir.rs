@@ -56,7 +56,10 @@ use std::{
     fs::{self, File, TryLockError},
     io,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError, atomic::AtomicBool},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
 };
 
 pub(crate) use id_client::local::lock;
@@ -98,6 +101,8 @@ pub struct DataDir {
     peer_writes: Mutex<()>,
     /// The highest sequence number reserved in this run.
     reserved_seq: Mutex<u64>,
+    /// The highest sequence number whose reservation must be repeated, or 0.
+    unreserved_seq: AtomicU64,
     /// Whether a running network stores its secrets here.
     has_secrets_owner: AtomicBool,
     // Held for its lock, which the operating system releases when the process ends.
@@ -143,6 +148,7 @@ impl DataDir {
             peer_cache: Mutex::default(),
             peer_writes: Mutex::default(),
             reserved_seq: Mutex::default(),
+            unreserved_seq: AtomicU64::default(),
             has_secrets_owner: AtomicBool::new(false),
             _lock: lock,
         })
@@ -193,9 +199,15 @@ impl DataDir {
         if seq <= *reserved {
             return Ok(());
         }
-        self.write("seq", format!("{seq}\n").as_bytes())?;
+        self.write("seq", format!("{seq}\n").as_bytes())
+            .inspect_err(|_| _ = self.unreserved_seq.fetch_max(seq, Ordering::Relaxed))?;
         *reserved = seq;
         Ok(())
+    }
+
+    /// Returns the highest number whose reservation has failed since the last call.
+    pub(crate) fn take_unreserved_seq(&self) -> Option<u64> {
+        Some(self.unreserved_seq.swap(0, Ordering::Relaxed)).filter(|seq| *seq > 0)
     }
 
     /// Returns the UDP port of the last run, or `None` if the file is missing or invalid.

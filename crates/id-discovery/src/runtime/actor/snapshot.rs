@@ -90,7 +90,7 @@ impl Actor {
 
     /// Writes the state that is due to the data directory. The writes run on another thread, so
     /// that a slow disk does not delay acknowledgements. Only the reservation of sequence numbers
-    /// is awaited.
+    /// is awaited. If it fails, it is repeated with each check for changes to save.
     pub(super) async fn write_due(&mut self) {
         if let Some(seq) = self.unreserved.take()
             && let Some(dir) = self.data_dir.clone()
@@ -101,6 +101,7 @@ impl Actor {
         let now = self.context.clock.now();
         if now.mono >= self.save_at && self.saves.is_empty() {
             self.save_at = now.mono + SAVE_INTERVAL;
+            self.unreserved = self.data_dir.as_ref().and_then(|dir| dir.take_unreserved_seq());
             if self.saves_peers()
                 && let Some(checkpoint) = self.checkpoints.take_due(self.core.membership(), now)
             {

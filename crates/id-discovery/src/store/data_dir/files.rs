@@ -75,15 +75,13 @@ pub(super) fn read_text(path: &Path, max: u64) -> String {
 /// Replaces a file atomically and durably, with mode 0600.
 pub(super) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let file = write_temp(path, bytes)?;
-    file.persist(path).map_err(|error| error.error)?;
-    sync_dir(parent(path))
+    sync_name(&file.persist(path).map_err(|error| error.error)?, path)
 }
 
 /// Creates a file atomically, with mode 0600. Fails if it exists.
 pub(super) fn create_new_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let file = write_temp(path, bytes)?;
-    file.persist_noclobber(path).map_err(|error| error.error)?;
-    sync_dir(parent(path))
+    sync_name(&file.persist_noclobber(path).map_err(|error| error.error)?, path)
 }
 
 /// Renames a corrupt file to `NAME.corrupt-N`, which preserves it for inspection.
@@ -127,13 +125,24 @@ fn write_temp(path: &Path, bytes: &[u8]) -> io::Result<tempfile::NamedTempFile> 
     Ok(file)
 }
 
-/// Syncs a directory's entries to disk.
-#[cfg(unix)]
-pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+/// Makes the renaming of `file` to `path` durable. On Windows, that is a change of the file's
+/// metadata, which `tempfile` does not write through.
+fn sync_name(file: &File, path: &Path) -> io::Result<()> {
+    if cfg!(windows) { file.sync_all() } else { sync_dir(parent(path)) }
 }
 
-/// Does nothing: other systems cannot open directories, and sync their entries themselves.
+/// Syncs a directory's entries to disk, if its file system can.
+#[cfg(unix)]
+pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    match File::open(dir)?.sync_all() {
+        // `EINVAL` and `EOPNOTSUPP`, as from older versions of CIFS.
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Does nothing: other systems cannot open directories.
 #[cfg(not(unix))]
 pub(crate) fn sync_dir(_: &Path) -> io::Result<()> {
     Ok(())

@@ -264,3 +264,28 @@ fn failed_reservation_can_be_repeated() {
     data.reserve_seq(42).unwrap();
     assert_eq!(data.seq_floor(), 42);
 }
+
+/// procfs has no `fsync`.
+#[cfg(target_os = "linux")]
+#[test]
+fn directory_that_cannot_be_synced_is_no_error() {
+    let refusal = std::fs::File::open("/proc").unwrap().sync_all().unwrap_err();
+    assert_eq!(refusal.kind(), std::io::ErrorKind::InvalidInput);
+    super::sync_dir("/proc".as_ref()).unwrap();
+    super::sync_dir("/proc/missing".as_ref()).unwrap_err();
+}
+
+#[test]
+fn failed_reservation_is_kept_for_a_retry() {
+    let home = tempfile::tempdir().unwrap();
+    let (dir, file) = (DataDir::open(home.path()).unwrap(), home.path().join("seq"));
+    dir.reserve_seq(u64::MAX - 2).unwrap();
+    assert_eq!(dir.take_unreserved_seq(), None);
+    // A file cannot replace a directory.
+    std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).unwrap();
+    dir.reserve_seq(u64::MAX - 1).unwrap_err();
+    std::fs::remove_dir(&file).unwrap();
+    dir.reserve_seq(dir.take_unreserved_seq().unwrap()).unwrap();
+    assert_eq!(std::fs::read_to_string(file).unwrap().trim(), (u64::MAX - 1).to_string());
+    assert_eq!(dir.take_unreserved_seq(), None);
+}
