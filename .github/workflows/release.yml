@@ -122,9 +122,9 @@ jobs:
           TO: ${{ matrix.to }}
           TOKEN: ${{ secrets[format('{0}_TOKEN', matrix.to)] }}
 
-  # The formula downloads the source from the GitHub release.
+  # The formula downloads the source from the GitHub release, and needs no other destination.
   tap:
-    if: vars.HOMEBREW_TAP != ''
+    if: ${{ !cancelled() && vars.HOMEBREW_TAP != '' && needs.publish.result != 'skipped' }}
     needs: publish
     runs-on: ubuntu-24.04
     steps:
@@ -135,6 +135,9 @@ jobs:
         with:
           name: ubuntu-24.04
           path: target/packages
+      - run: gh release view "$GITHUB_REF_NAME"
+        env:
+          GH_TOKEN: ${{ github.token }}
       - run: packaging/publish homebrew
         env:
           HOMEBREW_TAP: ${{ vars.HOMEBREW_TAP }}
