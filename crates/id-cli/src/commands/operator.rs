@@ -1,5 +1,6 @@
 //! Requests to the local node, as the owner of its data directory.
 
+mod hubs;
 mod members;
 mod spread;
 
@@ -225,6 +226,11 @@ impl Operator {
         let network = response.keyring.as_deref().map(Network::of_keyring);
         network.into_iter().flatten().for_each(|network| self.network = network);
         Ok(())
+    }
+
+    /// Fails if the node would refuse `change`.
+    pub(crate) fn check(&self, change: &RosterChange) -> Result<(), CliError> {
+        self.roster()?.check(change, self.node.id, unix_now()).map_err(CliError::failure)
     }
 
     /// Changes the roster, and then updates this client's copy of it.

@@ -187,6 +187,7 @@ impl Operator {
         if let Some(names) = secrets.names(|id, _| !is_named(id) && *id != self.node.id) {
             messages::warning(&format!("not kept, and left behind in the old network: {names}"));
         }
+        self.warn_of_last_hub(&secrets, |id| !members.contains(id) && *id != self.node.id);
         if !args.yes {
             messages::note("these nodes will receive the new secret:");
             secrets.describe(&members, &distrusting).iter().for_each(|line| messages::note(line));

@@ -13,6 +13,7 @@ use std::{
     io::{IsTerminal, Write, stderr, stdin},
     path::{Path, PathBuf},
     sync::Arc,
+    time::SystemTime,
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -60,7 +61,7 @@ pub(crate) struct Target {
     path: PathBuf,
     settings: Settings,
     starts: bool,
-    /// Whether the only operator of a network may leave it for another.
+    /// Whether the only operator or hub of a network may leave it for another.
     is_confirmed: bool,
     /// The relays inherited from the invitation. `None` if the settings already choose the relays.
     inherited: Option<Relay>,
@@ -173,9 +174,7 @@ fn leave(path: &Path, is_confirmed: bool) -> Result<()> {
         return Ok(());
     }
     let dir = DataDir::open(path)?;
-    if !is_confirmed && stored.is_only_operator() {
-        confirm(&stored, "run `id-node leave --yes`")?;
-    }
+    confirm(&stored, path, is_confirmed, "run `id-node leave --yes`")?;
     let (kept, topic) = (dir.set_aside(true)?, stored.topic().unwrap_or_default());
     logging::note(&format!("left {topic}; its keys and files are kept in {}", kept.display()));
     if let Some(me) = stored.me.filter(|_| stored.member().is_some() && !stored.is_only_operator())
@@ -215,15 +214,38 @@ fn only_operator(stored: &Stored) -> String {
     )
 }
 
-/// Prompts for confirmation before the only operator leaves. Without a terminal, fails with an
-/// error that suggests `otherwise`.
-fn confirm(stored: &Stored, otherwise: &str) -> Result<()> {
-    ensure!(
-        stdin().is_terminal() && stderr().is_terminal(),
-        "{}: add another with `id-cli operators add NAME`, or {otherwise}",
-        only_operator(stored)
-    );
-    logging::note(&only_operator(stored));
+/// Returns a warning if the node in `path` is the only hub that it knows, and has other members.
+pub(super) fn only_hub(stored: &Stored, path: &Path) -> Option<String> {
+    let (roster, me) = (stored.roster.as_ref()?, stored.me?);
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let hubs = data_dir::hubs(path, roster.topic());
+    let is_only = stored.member().is_some() && matches!(hubs[..], [hub] if hub.id == me);
+    (is_only && roster.members(now).any(|(id, _)| *id != me)).then(|| {
+        format!(
+            "warning: this machine is the only hub of {}, which members behind NAT need to reach each \
+             other: keep it running as a hub until another one has joined (`id-node join --listen-port \
+             4433 --serve-relay`), and `id-cli status` on the members shows that one as up",
+            roster.topic()
+        )
+    })
+}
+
+/// Prompts for confirmation before the only operator or the only hub leaves. Without a terminal, the
+/// hub leaves, and the operator fails with an error that suggests `otherwise`.
+fn confirm(stored: &Stored, path: &Path, is_confirmed: bool, otherwise: &str) -> Result<()> {
+    let is_only_hub = only_hub(stored, path).inspect(|it| logging::note(it)).is_some();
+    let can_ask = stdin().is_terminal() && stderr().is_terminal();
+    if is_confirmed || !(stored.is_only_operator() || is_only_hub && can_ask) {
+        return Ok(());
+    }
+    if stored.is_only_operator() {
+        ensure!(
+            can_ask,
+            "{}: add another with `id-cli operators add NAME`, or {otherwise}",
+            only_operator(stored)
+        );
+        logging::note(&only_operator(stored));
+    }
     write!(stderr(), "Leave that network? [y/N] ")?;
     let answer = stdin().lines().next().transpose()?.unwrap_or_default();
     ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing is changed");
@@ -282,8 +304,8 @@ impl Target {
     /// Locks the directory for `transition`.
     fn open(&self, before: &Stored, transition: &Transition) -> Result<Arc<DataDir>> {
         let dir = DataDir::open(&self.path)?;
-        if self.replaces(transition) && before.is_only_operator() && !self.is_confirmed {
-            confirm(before, "repeat this command with --yes")?;
+        if self.replaces(transition) {
+            confirm(before, &self.path, self.is_confirmed, "repeat this command with --yes")?;
         }
         Ok(dir.into())
     }

@@ -9,7 +9,7 @@ use id_client::{
     AskError, Client, FailKind, MAX_ENTRIES, Session, ToldKeyring,
     id_proto::{
         Keyring, Network, NetworkTag, PeerState, SecretState, SignedAnnouncement, SignedKeyring,
-        SyncRequest,
+        SyncRequest, hub,
         iroh_base::{EndpointAddr, PublicKey},
         roster::{Summary, Unfinished},
     },
@@ -35,6 +35,8 @@ pub(crate) struct Member {
     pub(crate) name: Option<String>,
     /// Its announced addresses.
     pub(crate) addr: EndpointAddr,
+    /// Whether it announces itself as a hub.
+    pub(super) is_hub: bool,
     /// The networks that it announces itself in; empty if it is gone.
     pub(crate) networks: BTreeSet<NetworkTag>,
     /// The networks whose secret it has saved, according to its last announcements.
@@ -43,7 +45,7 @@ pub(crate) struct Member {
 
 impl Member {
     fn new(name: Option<String>, addr: EndpointAddr) -> Self {
-        Self { name, addr, networks: BTreeSet::new(), saved: BTreeSet::new() }
+        Self { name, addr, is_hub: false, networks: BTreeSet::new(), saved: BTreeSet::new() }
     }
 
     pub(crate) fn is_live(&self) -> bool {
@@ -201,6 +203,7 @@ impl Secrets {
     fn note(&mut self, peer: &SignedAnnouncement) -> &mut Member {
         let member = self.members.entry(peer.node_id);
         let member = member.or_insert_with(|| Member::new(peer.name.clone(), peer.endpoint_addr()));
+        member.is_hub |= peer.tag(hub::TAG).is_some();
         member.saved.extend((peer.keyring() != Some(Keyring::UNSAVED)).then_some(peer.network_tag));
         member
     }

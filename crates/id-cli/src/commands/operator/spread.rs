@@ -11,7 +11,7 @@ use id_node::terminal::takes_escapes;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{GRACE, Operator, POLL_INTERVAL, Secrets};
+use super::{GRACE, Operator, POLL_INTERVAL, Secrets, hubs::RECOVERY};
 use crate::{exit::Exit, stderr as messages};
 
 const BAR: &str = "{pos} of {len} nodes have the new secret";
@@ -46,9 +46,13 @@ impl Operator {
             .iter()
             .for_each(|names| messages::note(&format!("also: {names}")));
         if before.is_some() && !secrets.unfinished.contains(&Unfinished::Unsaved) {
-            messages::note(
-                "the change is signed and saved, and spreads by itself: check it with `id-cli secret status`",
-            );
+            let revoked = secrets.revoked();
+            let spreads = match before.and_then(|it| self.last_hubs(it, |id| revoked.contains(id)))
+            {
+                Some(_) => format!("but cannot reach members behind NAT without a hub: {RECOVERY}"),
+                None => "and spreads by itself: check it with `id-cli secret status`".to_owned(),
+            };
+            messages::note(&format!("the change is signed and saved, {spreads}"));
         } else if before.is_some() {
             secrets.report_unfinished();
         }

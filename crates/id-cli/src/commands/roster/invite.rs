@@ -15,7 +15,7 @@ use crate::{
     cli::InviteArgs,
     clock::unix_now,
     commands::operator::{Operator, Secrets},
-    exit::{CliError, Exit},
+    exit::Exit,
     stderr,
 };
 
@@ -40,8 +40,7 @@ pub(super) async fn run(operator: &mut Operator, args: &InviteArgs) -> Result<Ex
         valid_secs: args.expires.as_secs(),
         lease_secs: args.reusable.then(|| args.lease.unwrap_or(LEASE_SECS)),
     };
-    let checked = operator.roster()?.check(&change, operator.node.id, unix_now());
-    checked.map_err(CliError::failure)?;
+    operator.check(&change)?;
     let mut secrets = operator.ask().await?;
     let mut peers = sponsors(operator, &secrets)?;
     peers.truncate(if args.reusable { REUSABLE_PEERS } else { SINGLE_USE_PEERS });

@@ -83,6 +83,8 @@ async fn revoke(
     with_members: bool,
     must_confirm: bool,
 ) -> Result<Exit> {
+    let change = RosterChange::Revoke { keys: keys.iter().copied().collect(), with_members };
+    operator.check(&change)?;
     let (before, roster) = (operator.ask().await?, operator.roster()?.clone());
     let label = |key: &PublicKey| match roster.invitations().get(key) {
         Some(invite) if with_members => {
@@ -104,10 +106,14 @@ async fn revoke(
     if let Some(saved) = operator.saved_roster().filter(|_| !with_members) {
         warn_of_lapsed_users(&saved, &keys);
     }
+    let users = with_members.then(|| roster.removed_with(&Vec::from_iter(keys.iter().copied())));
+    if !is_repeated {
+        let is_user = |id: &PublicKey| users.as_ref().is_some_and(|it| it.contains(id));
+        operator.warn_of_last_hub(&before, |id| keys.contains(id) || is_user(id));
+    }
     if must_confirm && !is_repeated {
         confirm(&format!("Revoke {labels} permanently?"))?;
     }
-    let change = RosterChange::Revoke { keys: keys.iter().copied().collect(), with_members };
     operator.change_roster(&change).await?;
     stderr::note(&format!("{}revoked: {labels}", if is_repeated { "already " } else { "" }));
     report_closing(operator.roster()?);
@@ -184,8 +190,10 @@ pub(super) async fn demote(
     node: PublicKey,
     is_confirmed: bool,
 ) -> Result<Exit> {
+    let change = RosterChange::RemoveOperator(node);
+    operator.check(&change)?;
     let (before, roster) = (operator.ask().await?, operator.roster()?.clone());
-    if roster.operators().contains(&node) && node != operator.node.id {
+    if roster.operators().contains(&node) {
         stderr::note(NEW_SECRET);
         report_unseen_records(&node, &before);
         if !is_confirmed && stdin().is_terminal() {
@@ -195,7 +203,7 @@ pub(super) async fn demote(
             ))?;
         }
     }
-    operator.change_roster(&RosterChange::RemoveOperator(node)).await?;
+    operator.change_roster(&change).await?;
     stderr::note(&format!("{} is no longer an operator, and stays a member", before.label(&node)));
     warn_of_seniority(&roster, operator.node.id, &node, &before);
     finish(operator, &before).await

@@ -258,7 +258,8 @@ fn with_advice(error: EnrolError) -> anyhow::Error {
             "{error}. Check that a member runs and that its UDP port is open in the firewall, or give its \
              address with --bootstrap HOST:PORT. If all members are behind NAT, forward a port to one, or \
              run `id-node config set relay=default` on each, restart them, and make a new \
-             invitation with `id-cli invite --name NAME --replace`"
+             invitation with `id-cli invite --name NAME --replace`. If the network has lost its only hub, \
+             see \"Recover stranded members\" in docs/guides/machines.md"
         ),
         EnrolError::DataDir(error) => error.into(),
         error => error.into(),
