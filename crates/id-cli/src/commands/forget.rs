@@ -5,6 +5,7 @@ use id_client::Client;
 
 use crate::{
     cli::ForgetArgs,
+    clock::unix_now,
     commands::ask_first,
     context::CommandContext,
     exit::{CliError, Exit},
@@ -22,18 +23,39 @@ pub(crate) async fn run(args: ForgetArgs, ctx: &CommandContext) -> Result<Exit> 
         async move { session.await?.forget(peer).await }
     });
     let id = peer.to_string();
+    let roster = ctx.local().roster();
+    let member = roster.as_ref().and_then(|it| it.member(&peer, unix_now()));
+    // The membership of an ephemeral member ends with its lease.
+    let retire = member.filter(|it| it.expires.is_none()).map(|_| {
+        format!(
+            "if it is gone for good, retire it on an operator: `id-cli revoke {}`",
+            short_id(&id)
+        )
+    });
     match forgotten.await? {
         true => {
             stderr::note(&format!(
                 "{} is forgotten; if it comes back, it is listed",
                 short_id(&id)
             ));
+            if let Some(retire) = retire {
+                stderr::warning(
+                    "it is still a member, so other nodes and this node's page report it as missing",
+                );
+                stderr::hint(&retire);
+            }
             Ok(Exit::Ok)
         }
         false => {
             let unknown = format!("{} isn't among the peers that are gone", short_id(&id));
             Err(CliError { exit: Exit::Failure, message: unknown, hint: None }
-                .with_hint("`id-cli peers -v` lists them")
+                .with_hint(
+                    ["`id-cli peers -v` lists them".to_owned()]
+                        .into_iter()
+                        .chain(retire)
+                        .collect::<Vec<_>>()
+                        .join("; "),
+                )
                 .into())
         }
     }

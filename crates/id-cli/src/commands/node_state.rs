@@ -91,7 +91,7 @@ impl TableWait {
 
 /// Adds a hint to the error of a dial that got no response. The hint comes from this machine's
 /// node, and is the first of these that applies: the node has lost its membership, a peer that
-/// matches `is_target` has left or is lost, or the node has advice about hubs.
+/// matches `is_target` is gone, or the node has advice about hubs.
 pub(super) async fn with_dial_advice(
     error: CliError,
     is_target: impl Fn(&GonePeer) -> bool,
@@ -117,17 +117,20 @@ pub(super) async fn with_dial_advice(
 pub(super) async fn hub_warning(ctx: &CommandContext) -> Option<String> {
     let (.., status) = local_status(ctx).await?;
     let (_, advice) = status.channels.iter().find(|it| it.0 == id_node::HUB_ADVICE_CHANNEL)?;
-    (counter(&status, "hubs_down") > 0).then(|| {
+    let warning = (counter(&status, "hubs_down") > 0).then(|| {
         let advice = sanitize::text(advice);
         format!("no hub relays for this node, so hosts behind NAT may be unreachable: {advice}")
-    })
+    })?;
+    Some(lost_membership(status).unwrap_or(warning))
 }
 
 /// Queries this machine's node. Returns the client and the node's address too.
 async fn local_status(ctx: &CommandContext) -> Option<(Client, EndpointAddr, StatusReport)> {
     let local = ctx.local();
     let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
-    let client = client.with_network(local.network()?.network().ok()?).with_timeout(SILENT_WAIT);
+    // A peer that was gone before the last change of the secret is known under the old one.
+    let network = local.with_other_secrets(local.network()?.network().ok()?);
+    let client = client.with_network(network).with_timeout(SILENT_WAIT);
     let status = client.connect(local.addr()?).await.ok()?.status().await.ok()?;
     Some((client, local.addr()?, status))
 }
@@ -139,6 +142,7 @@ fn departure(peer: &GonePeer) -> Option<String> {
     match PeerState::from_name(peer.state)? {
         PeerState::Left => Some(format!("{name} left {age} ago: its node was stopped")),
         PeerState::Lost => Some(format!("{name} was lost {age} ago: check that its node runs")),
+        PeerState::Revoked => Some(format!("{name} was revoked, or the access lists exclude it")),
         _ => None,
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     cli::PingArgs,
     commands::{ask_first, node_state::with_dial_advice},
     context::CommandContext,
-    exit::Exit,
+    exit::{CliError, Exit},
     relays::Relays,
     settings::AskSettings,
 };
@@ -56,10 +56,15 @@ pub(crate) async fn run(args: PingArgs, ctx: &CommandContext) -> Result<Exit> {
         is_silent.set(matches!(kind, Some(FailKind::Timeout | FailKind::NoAddress)));
         pong.map(|pong| (id, pong))
     };
+    // The node no longer knows a revoked peer that it has forgotten.
+    let is_revoked = settings.nodes.iter().all(|it| ctx.local().has_revoked(&it.id));
     for _ in 0..args.count.get() {
         let (node_id, pong) =
             match ask_first(&settings.nodes, &ping).await.map_err(|it| it.downcast()) {
                 Ok(answer) => answer,
+                Err(Ok(error)) if is_silent.get() && is_revoked => {
+                    return Err(CliError::with_hint(error, "that machine was revoked").into());
+                }
                 Err(Ok(error)) if is_silent.get() && settings.relay.hubs.is_some() => {
                     let is_it = |it: &GonePeer| {
                         settings.nodes.iter().any(|node| node.id.to_string() == it.node_id)

@@ -1,5 +1,8 @@
 //! Step `gossip`: whether the node has neighbours.
 
+use id_client::AddressPolicy;
+use id_node::{HUB_ADVICE_CHANNEL, StandingState};
+
 use super::{
     Finding, Step, counted,
     facts::{Facts, Own, TopicPeers},
@@ -9,6 +12,29 @@ const STEP: Step = Step::Gossip;
 /// Part of the status of the channel `gossip` while the node refuses neighbours, or is refused.
 const NEIGHBOUR_LIMIT: &str = "neighbour limit reached";
 const ADVICE: &str = "check that another node of this network runs, and add it to --bootstrap";
+const LINK: &str =
+    "this machine's cable, Wi-Fi and firewall, and that another node of this network runs";
+
+/// Returns how an isolated node meets the others again, if its network's hub may have moved or gone.
+/// Members behind NAT cannot be dialled, so each of them must be told the hub's address.
+pub(super) fn reunion(facts: &Facts) -> Option<String> {
+    let own = facts.own_status().filter(|_| facts.standing() == Some(StandingState::Isolated))?;
+    let command = |addr: &str| format!("`id-node config set bootstrap+={addr}`");
+    if own.counters.contains_key("relay_clients") {
+        let listed = facts.listed.iter().filter(|it| it.addr.id == own.node_id);
+        let mut addrs = listed.flat_map(|it| it.addr.ip_addrs());
+        let addr = addrs.find(|it| AddressPolicy::is_global(it.ip())).map(ToString::to_string);
+        let command = command(addr.as_deref().unwrap_or("HOST:PORT"));
+        return Some(format!("if this hub has a new address, run {command} on each member"));
+    }
+    own.channels.contains_key(HUB_ADVICE_CHANNEL).then(|| {
+        format!(
+            "if the hub has a new address, run {} here; if the network has lost its only hub, see \
+             \"Recover stranded members\" in docs/guides/machines.md",
+            command("HOST:PORT")
+        )
+    })
+}
 
 pub(super) fn judge(facts: &Facts) -> Finding {
     if !facts.config.gossip {
@@ -24,11 +50,14 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     }
     let advice = facts.reach_advice().unwrap_or_else(|| ADVICE.to_owned());
     match (&facts.own, facts.heard) {
-        (Own::Answers(own), _) if facts.standing() == Some(id_node::StandingState::Isolated) => {
+        (Own::Answers(own), _) if facts.standing() == Some(StandingState::Isolated) => {
             Finding::fault(
                 STEP,
                 format!("the node is isolated from its known peers ({})", channels(own)),
-                "check this machine's cable, Wi-Fi and firewall, and that another node of this network runs",
+                reunion(facts).map_or_else(
+                    || format!("check {LINK}"),
+                    |reunion| format!("{reunion}. Otherwise, check {LINK}"),
+                ),
             )
         }
         (Own::Answers(own), _) if own.neighbours.is_empty() => {

@@ -22,15 +22,19 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             "no local network was found",
             "connect this machine to one, or pass --no-mdns",
         ),
-        (Ok(()), Some(ip), 0) if !hears_itself => Finding::fault(
-            STEP,
-            format!(
+        (Ok(()), Some(ip), 0) if !hears_itself => {
+            let seen = format!(
                 "a firewall of this machine drops packets to UDP port 5353: even its own query \
                  didn't arrive at {ip}"
-            ),
-            "open the port (`ufw allow 5353/udp`, `firewall-cmd --add-service=mdns`), or pass \
-             --no-mdns",
-        ),
+            );
+            let advice = "open the port (`ufw allow 5353/udp`, `firewall-cmd --add-service=mdns`), \
+                          or pass --no-mdns";
+            // Servers often drop mDNS, and a fault here would hide the advice about the hub.
+            match super::gossip::reunion(facts) {
+                Some(_) => Finding::warning(STEP, seen, advice),
+                None => Finding::fault(STEP, seen, advice),
+            }
+        }
         (Ok(()), Some(ip), 0) => Finding::ok(STEP, format!("no member responds on {ip}")),
         (Ok(()), Some(ip), 1) => Finding::ok(STEP, format!("1 member responds on {ip}")),
         (Ok(()), Some(ip), n) => Finding::ok(STEP, format!("{n} members respond on {ip}")),

@@ -11,7 +11,8 @@ const STEP: Step = Step::Peers;
 pub(super) fn judge(facts: &Facts) -> Finding {
     let mut finding = judge_dials(facts);
     if let Some(lost) = facts.lost_members() {
-        const ADVICE: &str = "check that its machine and its node run, or remove it from the lists with `id-cli forget NAME`";
+        const ADVICE: &str = "check that its machine and its node run; if it is gone for good, retire it with \
+                              `id-cli revoke NAME`, or without a roster with `id-cli forget NAME`";
         match finding.verdict {
             Verdict::Ok | Verdict::Skipped => finding = Finding::warning(STEP, lost, ADVICE),
             Verdict::Warning | Verdict::Fault => finding.seen += &format!("; {lost}"),

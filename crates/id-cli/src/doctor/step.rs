@@ -91,7 +91,7 @@ impl Step {
             Self::Rpc => &[Self::Instance],
             Self::Dns | Self::Udp => &[Self::Ip],
             Self::Mdns => &[Self::Ip, Self::Udp],
-            Self::Relay => &[Self::Ip, Self::Dns],
+            Self::Relay => &[Self::Standing, Self::Ip, Self::Dns],
             Self::Nat => &[Self::Ip, Self::Udp, Self::Relay],
             Self::Dht => &[Self::Ip, Self::Dns, Self::Udp],
             Self::Membership => &[Self::Standing, Self::Versions],

@@ -13,7 +13,10 @@ use id_client::{
         version::ProtocolVersion,
     },
 };
-use id_node::checkup::{DhtCheck, MdnsCheck};
+use id_node::{
+    StandingState,
+    checkup::{DhtCheck, MdnsCheck},
+};
 
 use super::{
     Diagnosis, Facts, Step, Verdict,
@@ -526,4 +529,51 @@ fn neighbour_limit_is_a_fault_on_hub_and_spoke() {
         let own = Own::Answers(Box::new(OwnStatus { channels, neighbours, ..own() }));
         assert_blamed(&Facts { own, ..well() }, Step::Gossip);
     }
+}
+
+/// Returns the facts of a node with this standing, whose firewall drops mDNS.
+fn cut_off(state: StandingState, channels: &[(&str, &str)], counters: &[&str]) -> Facts {
+    let own = OwnStatus {
+        standing: Some(state.because("cause").advising("advice")),
+        neighbours: BTreeSet::new(),
+        table_size: 0,
+        channels: channels
+            .iter()
+            .map(|(name, it)| ((*name).to_owned(), (*it).to_owned()))
+            .collect(),
+        counters: counters.iter().map(|name| ((*name).to_owned(), 1)).collect(),
+        ..own()
+    };
+    let mut mdns = local_network(Some(Ipv4Addr::new(10, 0, 0, 1).into()));
+    (mdns.hears_itself, mdns.check.n_found) = (false, 0);
+    let (own, mdns) = (Own::Answers(Box::new(own)), Some(mdns));
+    Facts { own, mdns, peers: Vec::new(), relays: Vec::new(), ..well() }
+}
+
+fn all_advice(facts: &Facts) -> String {
+    Diagnosis::of(facts).findings.into_iter().filter_map(|it| it.advice).collect()
+}
+
+const DEAD_HUB: [(&str, &str); 2] = [("hubs", "n1 is unreachable"), ("hub_advice", "get a hub")];
+
+#[test]
+fn isolated_hub_and_its_members_are_told_to_name_its_address() {
+    let mut hub = cut_off(StandingState::Isolated, &[], &["relay_clients"]);
+    hub.listed = vec![listed(1, &["10.0.0.1:4433", "44.1.0.9:4433"], Dial::Skipped)];
+    assert_blamed(&hub, Step::Gossip);
+    assert!(all_advice(&hub).contains("bootstrap+=44.1.0.9:4433` on each member"));
+
+    let member = cut_off(StandingState::Isolated, &DEAD_HUB, &[]);
+    assert_blamed(&member, Step::Gossip);
+    assert!(all_advice(&member).contains("bootstrap+=HOST:PORT` here"));
+
+    let without_hubs = cut_off(StandingState::Isolated, &[], &[]);
+    assert_blamed(&without_hubs, Step::Mdns);
+    assert!(!all_advice(&without_hubs).contains("bootstrap+="));
+}
+
+#[test]
+fn revoked_node_gets_no_advice_about_hubs() {
+    assert!(!all_advice(&cut_off(StandingState::Revoked, &DEAD_HUB, &[])).contains("get a hub"));
+    assert!(all_advice(&cut_off(StandingState::Member, &DEAD_HUB, &[])).contains("get a hub"));
 }

@@ -192,10 +192,8 @@ impl ExplainDocument {
         let for_so_long = self.gone_secs.map(duration).unwrap_or_default();
         let refused = self.last_refusal.as_ref().map(|it| it.reason.as_str());
         match (self.state, refused) {
-            (Some("here"), _) => {
-                let heard = self.age_secs.map(|secs| format!(", heard {}", ago(secs)));
-                format!("{name} is up{}.", heard.unwrap_or_default())
-            }
+            // The age of its announcement says nothing, because its neighbours monitor it.
+            (Some("here"), _) => format!("{name} is up."),
             (Some("suspected"), _) => {
                 format!("{name} may be down: its neighbours no longer hear from it.")
             }

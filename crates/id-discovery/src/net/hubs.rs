@@ -276,7 +276,8 @@ fn advice(known: &[Known], own_error: Option<&str>) -> Option<String> {
         ),
         _ => format!(
             "the hub {name} is unreachable: start it and open its port for UDP and TCP, check that this \
-             network does not block that port, or {ANOTHER}"
+             network does not block that port, or {ANOTHER}; if it has a new address, run `id-node \
+             config set bootstrap+=HOST:PORT` here"
         ),
     })
 }

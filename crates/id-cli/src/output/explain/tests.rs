@@ -110,7 +110,7 @@ fn listed_peer_text_is_sanitized() {
     snapbox::assert_data_eq!(
         text_of(listed()),
         snapbox::str![[r#"
-oak�[31m is up, heard 4s ago.
+oak�[31m is up.
 peer:          8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c
 asked:         8139770ea87d175f56a35466c34c7ecccb8d8a91b4ee37a25df60f5b8fc9b394 (the source of everything below)
 state:         here
