@@ -143,6 +143,11 @@ impl Link {
         }
     }
 
+    /// Returns the peer's address, if the link has a direct path.
+    pub(super) fn remote_addr(&self) -> Option<SocketAddr> {
+        remote_addr(self.shared_connection.connection())
+    }
+
     /// Sends the peer the address at which it is seen, if that has changed.
     pub(super) fn report_addr(&mut self) {
         let connection = self.shared_connection.connection();

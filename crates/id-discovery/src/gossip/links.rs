@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::{
     link::{End, Events, Link},
+    notice::Notice,
     shared_connection::{Frames, SharedConnection},
     wire::FrameRules,
 };
@@ -170,8 +171,18 @@ impl Links {
     }
 
     /// Queues a frame for `peer`. Returns the frame if the queue is full.
+    ///
+    /// A digest also goes to older links with another address. Such a link may lead to a second node
+    /// with the peer's key, which would otherwise hear nothing, and never learn of the first.
     pub(super) fn send(&self, peer: &PublicKey, frame: Vec<u8>) -> Result<(), Vec<u8>> {
-        self.in_use(peer).map_or(Ok(()), |(_, link)| link.send(frame))
+        let Some((newest, link)) = self.in_use(peer) else { return Ok(()) };
+        let is_digest = || matches!(Notice::from_frame(&frame), Some(Notice::Digest(_)));
+        for (_, older) in self.links_to(peer).take_while(|(number, _)| *number < newest) {
+            if is_digest() && older.remote_addr() != link.remote_addr() {
+                let _ = older.send(frame.clone());
+            }
+        }
+        link.send(frame)
     }
 
     /// Returns whether `peer` has a link in use that is not congested.

@@ -29,6 +29,8 @@ use crate::{
 /// The QUIC error code that closes the connection of a peer that is not a member, or no longer.
 pub const NOT_A_MEMBER: u32 = 403;
 const REASON: &[u8] = b"not a member of the network";
+/// The QUIC error code with which a node refuses callers while it yields to another with its key.
+const DUPLICATE: u32 = 409;
 
 /// Timeout for verifying a peer. Origin: it equals the timeout of a request.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -152,6 +154,12 @@ impl Gate {
     /// Like [`Self::admit`], for an incoming connection. Any node can open one, so the number of
     /// callers that wait to be verified is limited.
     async fn admit_caller(&self, connection: &Connection) -> bool {
+        // A caller's endpoint takes two nodes with one key for the same peer, and may dial either. Only
+        // the one that the network lists may serve it.
+        if self.view.borrow().duplicate().is_some_and(|it| it.yields_to_duplicate) {
+            connection.close(VarInt::from_u32(DUPLICATE), b"duplicate identity");
+            return false;
+        }
         let peer = connection.remote_id();
         let listings = self.listings(&peer);
         let limits = if listings.is_empty() { &self.unlisted } else { &self.listed };

@@ -27,7 +27,7 @@ use self::{
 use super::{
     MembershipConfig, Now, Outbox, Table, Topic,
     statement::Recall,
-    table::duplicate::{Duplicates, Response},
+    table::duplicate::{Duplicates, Response, SKIPPED},
 };
 use crate::core::{failure_detector::FailureTimeout, timings::SURGE};
 
@@ -453,6 +453,7 @@ impl Announcer {
             now.mono,
         ) {
             Response::Answer => {
+                self.seq.last = self.seq.last.saturating_add(SKIPPED);
                 self.refute(now);
                 self.schedule.confirm_later(now);
             }

@@ -6,8 +6,8 @@
 //! beacon has a lower sequence number: peers ignore it, but it shows the other node that the
 //! duplicate still runs.
 //!
-//! The node that started later yields. If both started together, or have both run for long, their
-//! addresses decide. Only the holder of the key can make a node yield.
+//! The node that started later yields. If both have run for long, their addresses
+//! decide. Only the holder of the key can make a node yield.
 //!
 //! An announcement from a forgotten earlier run looks similar, but was received before this run
 //! started. It is only overridden by a newer one.
@@ -18,12 +18,13 @@ use id_proto::{PeerAnnouncement, Statement, iroh_base::TransportAddr};
 
 /// How long after its start a node yields at once. Origin: by then it has synced twice.
 const NEWCOMER: Duration = Duration::from_secs(60);
-/// How long after its start a node assumes that the other may have just started too. Origin: nodes
-/// that are started together differ by less.
-const JUST_STARTED: Duration = Duration::from_secs(3);
-/// An announcement this soon after this node's own counts as a response to it. Origin: a response
+/// An announcement this soon after this node's response counts as a response to that. Origin: a response
 /// is sent within half a second, and has to travel.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// How many sequence numbers a response skips. The other node may have used the next few meanwhile,
+/// and would take the response for an announcement of its own. The gap also marks it as a response.
+/// Origin: a guess; a starting node uses about five.
+pub(in crate::core::membership) const SKIPPED: u64 = 64;
 /// How often the other node is overridden before addresses decide. Origin: a newcomer yields to the
 /// first response, but responses may be lost.
 const MAX_ANSWERS: u32 = 3;
@@ -73,6 +74,7 @@ impl Duplicates {
 
     pub(in crate::core::membership) fn stop_yielding(&mut self) {
         self.yields_until = Duration::ZERO;
+        self.last.iter_mut().for_each(|last| last.yields_to_duplicate = false);
     }
 
     /// Returns the other node, if it was heard recently.
@@ -113,13 +115,16 @@ impl Duplicates {
         if self.last.as_ref().is_none_or(|last| now >= last.heard_at + REMEMBERED) {
             self.n_answers = 0;
         }
-        let is_answer = sent_at.is_some_and(|at| heard_at < at + ANSWER_TIME);
+        // A beacon may not arrive, since gossip returns no message to its sender's id. So a node
+        // yields only to a response, which shows that the other knows of it.
+        let is_marked = theirs.seq.saturating_sub(own.seq).abs_diff(SKIPPED) <= SKIPPED / 8;
+        let is_prompt = sent_at.is_some_and(|at| heard_at < at + ANSWER_TIME);
+        let is_answer = is_marked || is_prompt && self.n_answers > 0;
         let is_newcomer = now < self.started + NEWCOMER;
-        let may_be_a_tie = now < self.started + JUST_STARTED && self.n_answers == 0;
         let is_undecided = self.n_answers >= MAX_ANSWERS;
         let yields_to_duplicate = self.yields_to_duplicate(now)
-            || is_newcomer && is_answer && !may_be_a_tie
-            || (may_be_a_tie || is_undecided) && theirs.addrs < own.addrs;
+            || is_newcomer && is_answer
+            || is_undecided && theirs.addrs < own.addrs;
         let (addrs, shown_until) = (theirs.addrs.clone(), heard_at + theirs.lifetime());
         self.last = Some(Duplicate { addrs, heard_at, shown_until, yields_to_duplicate });
         self.is_shown = true;

@@ -132,6 +132,7 @@ fn one_of_two_simultaneous_duplicates_yields() {
         let speakers = twins.speakers_since(settled);
         assert_eq!(speakers.len(), 1, "{ports:?} {gap}");
         assert_eq!(twins.sees_other(1 - speakers[0]), Some(true), "{ports:?} {gap}");
+        assert_eq!(twins.sees_other(speakers[0]), Some(false), "{ports:?} {gap}");
     }
 }
 
@@ -170,6 +171,7 @@ fn yielding_node_resumes_when_the_other_is_gone() {
         let gone = twins.now;
         twins.run_for(if says_goodbye { secs(1) } else { secs(125) });
         assert!(!twins.speakers_since(gone).is_empty(), "goodbye: {says_goodbye}");
+        assert_ne!(twins.sees_other(0), Some(true), "goodbye: {says_goodbye}");
     }
 }
 
@@ -182,6 +184,44 @@ fn yielding_node_sends_no_leave() {
     twins.run_for(secs(200));
     let effects = twins.nodes[1].handle(Event::Leaving, at(twins.now));
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Broadcast(_))), "{effects:?}");
+}
+
+/// Returns a node whose sequence numbers are those of a start a minute later.
+fn restored_copy() -> World {
+    let mut copy = World::settled();
+    copy.now.unix += secs(60);
+    // The numbers follow the clock for a minute after its step.
+    copy.run_for(secs(100));
+    copy
+}
+
+#[test]
+fn copy_that_has_announced_again_recognises_the_response() {
+    let (mut original, mut copy) = (World::settled(), restored_copy());
+    original.run_for(secs(160));
+    let first = copy.node.own_announcement().clone();
+    original.told(&first, Duration::ZERO);
+    original.run_for(secs(1));
+    copy.run_for(secs(35));
+    assert!(copy.node.own_announcement().seq > first.seq);
+    copy.told(&original.node.own_announcement().clone(), Duration::ZERO);
+    assert!(original.node.view().knowledge.duplicate.is_some());
+    assert!(copy.node.view().knowledge.duplicate.is_some());
+}
+
+/// Gossip does not return a message to its sender's id, so the copy would not hear a beacon.
+#[test]
+fn young_original_does_not_take_a_start_for_a_response() {
+    let (mut original, copy) = (World::settled(), restored_copy());
+    original.run_for(secs(5));
+    let seq = original.node.own_announcement().seq;
+    while original.node.own_announcement().seq == seq {
+        original.run_for(secs(1));
+    }
+    assert!(original.now.mono < secs(60), "it is no longer young");
+    original.told(&copy.node.own_announcement().clone(), Duration::ZERO);
+    let duplicate = original.node.view().knowledge.duplicate;
+    assert_eq!(duplicate.map(|it| it.yields_to_duplicate), Some(false));
 }
 
 /// The clock was set back, and the stored reservation is lost.
