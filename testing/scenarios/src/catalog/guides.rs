@@ -2,6 +2,7 @@
 
 pub(super) mod cli;
 pub(super) mod containers;
+pub(super) mod life_cycle;
 pub(super) mod networking;
 pub(super) mod operations;
 pub(super) mod private;

@@ -46,6 +46,7 @@ executed! {
     FILES:           "guides/files",                6;
     INSTALL:         "guides/install",              3;
     LIBRARIES:       "guides/libraries",            1;
+    MACHINES:        "guides/machines",             24;
     MONITORING:      "guides/monitoring",           8;
     NETWORKING:      "guides/networking",           6;
     PEERS:           "guides/peers",                6;
