@@ -5,8 +5,11 @@ use id_node::{HUB_ADVICE_CHANNEL, StandingState};
 
 use super::{
     Finding, Step, counted,
-    facts::{Facts, Own, TopicPeers},
+    facts::{Facts, Own, OwnStatus, TopicPeers},
 };
+
+/// The advice for a network that has lost its only hub.
+pub(crate) const RECOVERY: &str = "see \"Recover stranded members\" in docs/guides/machines.md";
 
 const STEP: Step = Step::Gossip;
 /// Part of the status of the channel `gossip` while the node refuses neighbours, or is refused.
@@ -15,7 +18,7 @@ const ADVICE: &str = "check that another node of this network runs, and add it t
 const LINK: &str =
     "this machine's cable, Wi-Fi and firewall, and that another node of this network runs";
 
-/// Returns how an isolated node meets the others again, if its network's hub may have moved or gone.
+/// Returns how an isolated node meets the others again, if its network's hub may have moved.
 /// Members behind NAT cannot be dialled, so each of them must be told the hub's address.
 pub(super) fn reunion(facts: &Facts) -> Option<String> {
     let own = facts.own_status().filter(|_| facts.standing() == Some(StandingState::Isolated))?;
@@ -27,13 +30,20 @@ pub(super) fn reunion(facts: &Facts) -> Option<String> {
         let command = command(addr.as_deref().unwrap_or("HOST:PORT"));
         return Some(format!("if this hub has a new address, run {command} on each member"));
     }
-    own.channels.contains_key(HUB_ADVICE_CHANNEL).then(|| {
-        format!(
-            "if the hub has a new address, run {} here; if the network has lost its only hub, see \
-             \"Recover stranded members\" in docs/guides/machines.md",
-            command("HOST:PORT")
-        )
-    })
+    let command = command("HOST:PORT");
+    facts.dead_hubs().map(|_| format!("if the hub has a new address, run {command} here"))
+}
+
+/// Returns the advice for an isolated node.
+fn isolation_advice(facts: &Facts, own: &OwnStatus) -> String {
+    let advice = match reunion(facts) {
+        Some(reunion) => format!("{reunion}. Otherwise, check {LINK}"),
+        None => format!("check {LINK}"),
+    };
+    match own.channels.contains_key(HUB_ADVICE_CHANNEL) {
+        true => format!("{advice}. If the network has lost its only hub, {RECOVERY}"),
+        false => advice,
+    }
 }
 
 pub(super) fn judge(facts: &Facts) -> Finding {
@@ -54,10 +64,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             Finding::fault(
                 STEP,
                 format!("the node is isolated from its known peers ({})", channels(own)),
-                reunion(facts).map_or_else(
-                    || format!("check {LINK}"),
-                    |reunion| format!("{reunion}. Otherwise, check {LINK}"),
-                ),
+                isolation_advice(facts, own),
             )
         }
         (Own::Answers(own), _) if own.neighbours.is_empty() => {
@@ -96,11 +103,11 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     }
 }
 
-fn n_unheard(own: &super::facts::OwnStatus) -> u64 {
+fn n_unheard(own: &OwnStatus) -> u64 {
     own.counters.get("bootstrap_unheard").copied().unwrap_or(0)
 }
 
-fn channels(own: &super::facts::OwnStatus) -> String {
+fn channels(own: &OwnStatus) -> String {
     const OTHERS: [&str; 6] = ["access", "hubs", "hub_advice", "relaying", "direct", "relayed"];
     let said = own.channels.iter().filter(|(name, _)| !OTHERS.contains(&name.as_str()));
     said.map(|(name, what)| format!("{name}: {what}")).collect::<Vec<_>>().join("; ")

@@ -35,6 +35,7 @@ mod tests;
 pub(crate) use self::{
     facts::Facts,
     finding::{Finding, Verdict},
+    gossip::RECOVERY,
     reachability::hub_advice,
     step::Step,
 };

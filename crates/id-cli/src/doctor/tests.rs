@@ -567,7 +567,7 @@ fn isolated_hub_and_its_members_are_told_to_name_its_address() {
     assert_blamed(&member, Step::Gossip);
     assert!(all_advice(&member).contains("bootstrap+=HOST:PORT` here"));
 
-    let without_hubs = cut_off(StandingState::Isolated, &[], &[]);
+    let without_hubs = cut_off(StandingState::Isolated, &[("hubs", "none"), DEAD_HUB[1]], &[]);
     assert_blamed(&without_hubs, Step::Mdns);
     assert!(!all_advice(&without_hubs).contains("bootstrap+="));
 }

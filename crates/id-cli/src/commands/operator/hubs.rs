@@ -3,10 +3,7 @@
 use id_client::id_proto::iroh_base::PublicKey;
 
 use super::{Operator, Secrets};
-use crate::stderr;
-
-/// The advice after such a change.
-pub(super) const RECOVERY: &str = "see \"Recover stranded members\" in docs/guides/machines.md";
+use crate::{doctor::RECOVERY, stderr};
 
 impl Operator {
     /// Names the hubs that `is_removed` selects, if no other hub is known to work.

@@ -11,8 +11,8 @@ use id_node::terminal::takes_escapes;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{GRACE, Operator, POLL_INTERVAL, Secrets, hubs::RECOVERY};
-use crate::{exit::Exit, stderr as messages};
+use super::{GRACE, Operator, POLL_INTERVAL, Secrets};
+use crate::{doctor::RECOVERY, exit::Exit, stderr as messages};
 
 const BAR: &str = "{pos} of {len} nodes have the new secret";
 
