@@ -27,7 +27,7 @@ reported by the queried node.";
 
 const FORGET_EXAMPLES: &str = "\
 Examples:
-  id-cli forget 9f86…                          a machine that was taken out of service
+  id-cli forget 9f86…                          a peer that is gone; `revoke` retires a member
 
 This machine's node stops listing the peer as gone, and stops redialling it. Requires read access to
 the node's data directory. If the peer returns, it is listed again.";

@@ -125,7 +125,7 @@ pub(crate) struct NodeArgs<'a> {
 pub(crate) enum HostRule {
     /// One that proves to be in the command's network.
     Member,
-    /// Any, because the command diagnoses nodes of all networks.
+    /// Any, or none: the command diagnoses the host, and so looks it up itself.
     Any,
     /// None: whoever answers at an address must not decide whom the command affects.
     Refused,

@@ -19,7 +19,10 @@ use anyhow::{Context, Result};
 use futures::{FutureExt, future::join_all};
 use id_client::{
     Client,
-    id_proto::iroh_base::{EndpointAddr, PublicKey},
+    id_proto::{
+        Seed,
+        iroh_base::{EndpointAddr, PublicKey},
+    },
     iroh::Endpoint,
 };
 use id_node::{
@@ -32,7 +35,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::{
-    cli::DoctorArgs,
+    cli::{DoctorArgs, NodeArg},
     context::CommandContext,
     doctor::{
         Diagnosis, Facts,
@@ -60,6 +63,8 @@ struct DoctorRun {
     settings: Settings,
     /// The peers given on the command line.
     named: Vec<EndpointAddr>,
+    /// The hosts given on the command line.
+    named_hosts: Vec<Seed>,
     endpoint: Endpoint,
     client: Client,
     as_node: OnceLock<AsNode>,
@@ -83,7 +88,6 @@ pub(super) fn find_local(args: &DoctorArgs, ctx: &CommandContext) -> Result<()> 
 }
 
 pub(crate) async fn run(args: DoctorArgs, local: &LocalNode) -> Result<Exit> {
-    let named = args.nodes.iter().flat_map(|it| it.addrs()).cloned().collect();
     let given =
         Given::of_options(args.config.clone(), options(&args, local)?).with_internet(args.internet);
     let (mut settings, is_enrolled) = resolve(&given)?;
@@ -93,7 +97,7 @@ pub(crate) async fn run(args: DoctorArgs, local: &LocalNode) -> Result<Exit> {
     let token =
         settings.data_dir.as_deref().filter(has_same_relays).and_then(endpoint::saved_token);
     settings.relay = settings.relay.with_token(token.as_deref());
-    let doctor = DoctorRun::new(settings, named).await?;
+    let doctor = DoctorRun::new(settings, &args.nodes).await?;
     let facts = doctor.examine(has_settings(&args) || !args.nodes.is_empty(), is_enrolled).await;
     let as_node = doctor.as_node.get().map(|it| it.endpoint.clone());
     let endpoints = [Some(doctor.endpoint.clone()), as_node].into_iter().flatten();
@@ -155,7 +159,14 @@ fn options(args: &DoctorArgs, local: &LocalNode) -> Result<Options> {
 
 impl DoctorRun {
     /// Binds an endpoint with the node's settings, but with another identity and port.
-    async fn new(settings: Settings, named: Vec<EndpointAddr>) -> Result<Self> {
+    async fn new(settings: Settings, nodes: &[NodeArg]) -> Result<Self> {
+        let (mut named, mut named_hosts) = (Vec::new(), Vec::new());
+        for node in nodes {
+            match node {
+                NodeArg::Peer(peer) => named.extend_from_slice(peer.addrs()),
+                NodeArg::Word(word) => named_hosts.extend(word.host.clone()),
+            }
+        }
         let options = EndpointOptions {
             // A node with an allow list admits this key.
             secret_key: settings.data_dir.as_deref().and_then(cli_key),
@@ -167,7 +178,7 @@ impl DoctorRun {
         let client = Client::new(endpoint.clone())
             .with_network(settings.network.clone())
             .with_timeout(peers::PEER_TIMEOUT);
-        Ok(Self { settings, named, endpoint, client, as_node: OnceLock::new() })
+        Ok(Self { settings, named, named_hosts, endpoint, client, as_node: OnceLock::new() })
     }
 
     /// Binds a client with the node's identity. Peers would mistake its connections for a change of
@@ -232,7 +243,8 @@ impl DoctorRun {
             self.query_peers(own_id, is_alone, near),
         );
         let silent_seeds = seeds.iter().filter_map(|seed| seed.as_ref().err().cloned()).collect();
-        for seed in seeds.into_iter().flatten().filter(|seed| Some(seed.node_id) != own_id) {
+        let is_wanted = |seed: &Peer| seed.why == Why::Named || Some(seed.node_id) != own_id;
+        for seed in seeds.into_iter().flatten().filter(is_wanted) {
             peers.retain(|peer| peer.node_id != seed.node_id || peer.why != Why::Found);
             peers.push(seed);
         }

@@ -37,8 +37,8 @@ pub(crate) struct Facts {
     /// `None` if mDNS is disabled.
     pub(crate) mdns: Option<LocalNetwork>,
     pub(crate) peers: Vec<Peer>,
-    /// Bootstrap hosts at which no node responds, each with the reason.
-    pub(crate) silent_seeds: Vec<String>,
+    /// Named and bootstrap hosts at which no node responds, each with the reason.
+    pub(crate) silent_seeds: Vec<(Why, String)>,
     /// The running node and its live peers.
     pub(crate) listed: Vec<Listed>,
     /// The names of the running node's lost peers.

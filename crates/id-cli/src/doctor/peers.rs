@@ -43,8 +43,9 @@ fn judge_named(facts: &Facts) -> Finding {
     let silent: Vec<(&Peer, &Failure)> =
         configured.iter().filter_map(|peer| Some((*peer, peer.outcome.as_ref().err()?))).collect();
     let n_answered = facts.answers().count();
-    let wants_named = silent.iter().any(|(peer, _)| peer.why == Why::Named);
     let seeds = &facts.silent_seeds;
+    let wants_named = silent.iter().any(|(peer, _)| peer.why == Why::Named)
+        || seeds.iter().any(|(why, _)| *why == Why::Named);
     match (configured.len() + seeds.len(), silent.len() + seeds.len()) {
         (0, _) if facts.peers.is_empty() => {
             Finding::skipped(STEP, "no peer is named, by --bootstrap or here, and none was found")
@@ -75,9 +76,15 @@ fn judge_named(facts: &Facts) -> Finding {
     }
 }
 
-fn listed(silent: &[(&Peer, &Failure)], seeds: &[String]) -> String {
+fn listed(silent: &[(&Peer, &Failure)], seeds: &[(Why, String)]) -> String {
     let one = |(peer, failure): &(&Peer, &Failure)| {
         format!("{} {} ({})", peer.short_id(), failure.kind, failure.message)
     };
-    silent.iter().map(one).chain(seeds.iter().cloned()).take(3).collect::<Vec<_>>().join(", ")
+    silent
+        .iter()
+        .map(one)
+        .chain(seeds.iter().map(|it| it.1.clone()))
+        .take(3)
+        .collect::<Vec<_>>()
+        .join(", ")
 }

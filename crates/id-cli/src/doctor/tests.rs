@@ -577,3 +577,10 @@ fn revoked_node_gets_no_advice_about_hubs() {
     assert!(!all_advice(&cut_off(StandingState::Revoked, &DEAD_HUB, &[])).contains("get a hub"));
     assert!(all_advice(&cut_off(StandingState::Member, &DEAD_HUB, &[])).contains("get a hub"));
 }
+
+#[test]
+fn silent_host_is_a_fault_only_if_it_was_named() {
+    let with = |why| Facts { silent_seeds: vec![(why, "10.0.0.9:4433".to_owned())], ..well() };
+    assert_blamed(&with(Why::Named), Step::Peers);
+    assert_eq!(verdict(&with(Why::Bootstrap), Step::Peers), Verdict::Warning);
+}

@@ -1,6 +1,6 @@
 //! `id-cli doctor` with real nodes on loopback. The lab covers broken networks.
 
-use std::{fs, path::Path};
+use std::{fs, net::UdpSocket, path::Path};
 
 use id_proto::Network;
 use serde_json::Value;
@@ -121,4 +121,14 @@ fn invalid_settings_are_usage_errors() {
     assert_eq!(ended.code, Some(2));
     assert!(ended.err.contains("nmae"), "{}", ended.err);
     assert_eq!(ended.out, "");
+}
+
+#[test]
+fn silent_host_is_diagnosed_with_all_steps() {
+    let (home, silent) = (tempfile::tempdir().unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+    let host = silent.local_addr().unwrap().to_string();
+    let ended = run(id_cli(home.path(), [&QUIET[..], &[&host]].concat()));
+    let document = document(&ended);
+    assert_eq!((ended.code, verdict(&document, "peers")), (Some(3), "fault"), "{document}");
+    assert!(document["cause"].as_str().unwrap().contains(&host), "{document}");
 }

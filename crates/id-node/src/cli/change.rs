@@ -70,6 +70,8 @@ impl<'a> Plan<'a> {
                 false => "no node has run in that directory yet; --data-dir selects another one",
             });
         }
+        let ends_relay = keys.contains(&"serve-relay")
+            && settings.as_ref().is_some_and(|it| it.relay_rate().is_none());
         let warnings = settings.map(|it| {
             let sets_tag = keys.iter().any(|key| key.starts_with("tag"));
             let tags = super::warnings::case_warnings(&it.tags()).into_iter().filter(|_| sets_tag);
@@ -77,6 +79,9 @@ impl<'a> Plan<'a> {
             [probe::warnings(&it, &self.dir, &keys, &response), tags].concat()
         });
         warnings.iter().flatten().for_each(|it| note(it));
+        if ends_relay {
+            super::enrolment::only_hub(&Stored::read(&self.dir)?, &self.dir).inspect(|it| note(it));
+        }
         ensure!(
             overridden.is_empty(),
             "the change of {} has no effect on the node: change or remove what overrides it",

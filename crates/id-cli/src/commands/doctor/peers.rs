@@ -73,21 +73,23 @@ pub(super) async fn configured(doctor: &DoctorRun) -> Vec<Peer> {
     join_all(all.map(|(peer, why)| ask(doctor, peer.clone(), why))).await
 }
 
-/// Queries the bootstrap peers that are given by host. An error names a host at which no node
-/// responds.
-pub(super) async fn seeds(doctor: &DoctorRun) -> Vec<Result<Peer, String>> {
+/// Queries the named and the bootstrap peers that are given by host. An error names a host at which
+/// no node responds.
+pub(super) async fn seeds(doctor: &DoctorRun) -> Vec<Result<Peer, (Why, String)>> {
     let hosts = doctor.settings.hosts();
     // Any node will do here: the step `membership` reports a wrong secret.
     let network = Network::public();
-    let queries = hosts.seeds.iter().map(async |seed| {
+    let named = doctor.named_hosts.iter().map(|it| (it, Why::Named));
+    let all = named.chain(hosts.seeds.iter().map(|it| (it, Why::Bootstrap)));
+    let queries = all.map(async |(seed, why)| {
         let mut seed = seed.clone();
-        if let (None, Some(port)) = (seed.host.port(), hosts.default_port) {
+        if let (Why::Bootstrap, None, Some(port)) = (why, seed.host.port(), hosts.default_port) {
             seed.host = format!("{}:{port}", seed.host).parse().unwrap_or(seed.host);
         }
         let peer = timeout(PEER_TIMEOUT, resolve_seed(&doctor.endpoint, &network, &seed)).await;
         match peer.unwrap_or_else(|_| Err("no response".to_owned())) {
-            Ok(peer) => Ok(ask(doctor, peer, Why::Bootstrap).await),
-            Err(why) => Err(format!("{} ({why})", seed.host)),
+            Ok(peer) => Ok(ask(doctor, peer, why).await),
+            Err(error) => Err((why, format!("{} ({error})", seed.host))),
         }
     });
     join_all(queries).await
