@@ -47,6 +47,7 @@ executed! {
     FILES:           "guides/files",                6;
     INSTALL:         "guides/install",              3;
     LIBRARIES:       "guides/libraries",            1;
+    MACHINES:        "guides/machines",             24;
     MONITORING:      "guides/monitoring",           9;
     NETWORKING:      "guides/networking",           6;
     PEERS:           "guides/peers",                6;
