@@ -1,12 +1,15 @@
 //! An RPC client and a crawler for networks of id nodes.
 //!
-//! - [`Target`] lists or crawls a network, from this machine's node, a ticket or an address. Start
-//!   here. Its [`PeerList`] has a [`PeerInfo`] for each peer, and a [`Verdict`]; all three serialise.
-//! - [`Client`] queries one peer for its identity, status or peer table. A [`Session`] sends
-//!   several requests over one connection.
-//! - [`Crawler`] queries peers breadth first, within [`Limits`] that are finite by default. A
-//!   running [`Crawl`] yields [`CrawlEvent`]s, and ends in a [`CrawlReport`] that accounts for
-//!   every peer found.
+//! Start with a [`Target`]: this machine's node, a ticket or an address.
+//!
+//! - **List the peers.** `Target::peers` returns a complete list, or fails. `Target::list` also
+//!   returns gone peers, and an incomplete list, so check its [`Verdict`]. Its [`PeerList`] has a
+//!   [`PeerInfo`] for each peer; all three types serialise.
+//! - **Crawl a network.** `Target::crawl` queries peers breadth first, within [`Limits`] that are
+//!   finite by default. [`Crawler`] has more options: a running [`Crawl`] yields [`CrawlEvent`]s,
+//!   and ends in a [`CrawlReport`] that accounts for every peer found.
+//! - **Query one peer.** [`Client`] requests its identity, status or peer table. A [`Session`]
+//!   sends several requests over one connection.
 //! - [`advanced`] contains the types and functions that few programs need to import.
 //!
 //! ```no_run
