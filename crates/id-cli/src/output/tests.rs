@@ -99,8 +99,11 @@ proptest! {
             let counts_gone = !is_private && n_gone > 3 && only == PeerFilter::default();
             for format in Format::value_variants() {
                 let text = printed(*format, &only, &document, &extras);
-                let marks_gone = !matches!(format, Format::Tsv | Format::Dot | Format::Graphml)
-                    && !(counts_gone && *format == Format::Table);
+                let marks_gone = match format {
+                    Format::Tsv | Format::Dot | Format::Graphml => false,
+                    Format::Table => !counts_gone,
+                    _ => true,
+                };
                 for (n, ((state, word), its_tags)) in (1..).zip(&peers) {
                     let by_default = only.status.is_empty() && (state.is_present() || marks_gone);
                     let is_wanted = (by_default || only.status.contains(word))

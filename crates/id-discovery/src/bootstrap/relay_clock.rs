@@ -10,6 +10,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Waits for a home relay, and returns how many seconds this machine's clock is ahead of the
 /// relay's. Returns `None` if the relay does not tell its time. Cancel safe.
 pub async fn seconds_ahead(endpoint: &Endpoint) -> Option<i64> {
+    // The URL that stands for the hubs names no real host.
+    if id_client::Hubs::of(endpoint).is_some() {
+        return None;
+    }
     let url = home_relay(endpoint).await?.join("/ping").ok()?;
     let client = reqwest::Client::builder()
         .tls_backend_preconfigured(endpoint.tls_config().clone())
