@@ -101,6 +101,7 @@ async fn run(
     stop: CancellationToken,
 ) {
     let filter = handlers.incoming_filter();
+    let is_observer = !handlers.alpns().iter().any(|it| it == META_ALPN);
     let mut connections = JoinSet::new();
     // Handshakes that read the node's key and requests to join the roster have separate limiters.
     // Any host can read the key, and must not be able to use up the slots of invited nodes.
@@ -125,6 +126,9 @@ async fn run(
             continue;
         }
         match filter(&incoming) {
+            // A node counts as joining until it knows that its only neighbour serves no table. The
+            // alert of a failed handshake is sent only once, and may not reach it.
+            IncomingFilterOutcome::Accept if is_observer && offers(META_ALPN) => incoming.refuse(),
             IncomingFilterOutcome::Accept => {
                 let hint = alpns.iter().find(|it| it.starts_with(JOIN_ALPN_PREFIX));
                 let pace = match hint.is_some_and(|it| handlers.networks.is_join_hint(it)) {
