@@ -156,7 +156,8 @@ impl Gate {
     async fn admit_caller(&self, connection: &Connection) -> bool {
         // A caller's endpoint takes two nodes with one key for the same peer, and may dial either. Only
         // the one that the network lists may serve it.
-        if self.view.borrow().duplicate().is_some_and(|it| it.yields_to_duplicate) {
+        let now = self.networks.borrow().first().map(|it| it.clock.now().mono);
+        if self.view.borrow().duplicate().zip(now).is_some_and(|(it, now)| it.takes_callers(now)) {
             connection.close(VarInt::from_u32(DUPLICATE), b"duplicate identity");
             return false;
         }

@@ -32,6 +32,10 @@ const MAX_ANSWERS: u32 = 3;
 /// is the same mistake.
 const REMEMBERED: Duration = Duration::from_secs(60 * 60);
 
+/// How long after its announcement the other node is taken to run. Origin: the default interval with
+/// its jitter. A copy must serve soon after the original has been switched off.
+const RECENT: Duration = Duration::from_secs(35);
+
 /// Another node with this node's key, as last heard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Duplicate {
@@ -41,6 +45,13 @@ pub struct Duplicate {
     shown_until: Duration,
     /// Whether this node stays silent in its favour.
     pub(crate) yields_to_duplicate: bool,
+}
+
+impl Duplicate {
+    /// Returns whether this node leaves callers to the other one, which has just shown that it runs.
+    pub(crate) fn takes_callers(&self, now: Duration) -> bool {
+        self.yields_to_duplicate && now < self.heard_at + RECENT
+    }
 }
 
 /// The reaction to a foreign announcement with this node's key.
@@ -82,10 +93,16 @@ impl Duplicates {
         self.last.as_ref().filter(|last| now < last.shown_until)
     }
 
-    /// Returns whether the other node has expired since the last call.
+    /// Returns whether the other node has expired, or this one has stopped yielding, since the last
+    /// call.
     pub(in crate::core::membership) fn expire(&mut self, now: Duration) -> bool {
         let is_shown = self.shown(now).is_some();
-        std::mem::replace(&mut self.is_shown, is_shown) && !is_shown
+        let has_yielded = self.last.as_ref().is_some_and(|last| last.yields_to_duplicate);
+        let has_resumed = has_yielded && !self.yields_to_duplicate(now);
+        if has_resumed {
+            self.stop_yielding();
+        }
+        std::mem::replace(&mut self.is_shown, is_shown) && !is_shown || has_resumed
     }
 
     /// Returns whether the other node last announced these addresses.
