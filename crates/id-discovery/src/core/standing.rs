@@ -207,9 +207,10 @@ fn without_neighbour(
         || view.has_missing()
         || (view.n_gone() == 0 && view.configured().any(is_expected))
         || roster.is_some_and(|it| it.members(now.unix.as_secs()).any(|(id, _)| is_expected(id)));
+    let n_in_table = view.entries.len() + view.n_out_of_reach();
     // Strangers come and go, so their absence blames this machine only if the DHT is silent too.
-    let misses_only_strangers = may_vanish_together(view.is_private(), view.entries.len())
-        && !view.configured().any(is_expected);
+    let misses_only_strangers =
+        may_vanish_together(view.is_private(), n_in_table) && !view.configured().any(is_expected);
     // A peer leaves the table when a dial of it has failed.
     let is_undecided = || view.gone().any(|it| it.since.age(now.mono) < VERDICT_TIME);
     Some(match dht {
@@ -221,12 +222,12 @@ fn without_neighbour(
             ),
         _ if !expects_peers => StandingState::Alone.because(NOBODY),
         Some(DhtContact::Responds | DhtContact::Empty)
-            if misses_only_strangers && view.entries.is_empty() =>
+            if misses_only_strangers && n_in_table == 0 =>
         {
             StandingState::Alone.because(NOBODY)
         }
         Some(DhtContact::Unknown | DhtContact::Responds | DhtContact::Empty)
-            if misses_only_strangers && (view.entries.is_empty() || is_undecided()) =>
+            if misses_only_strangers && (n_in_table == 0 || is_undecided()) =>
         {
             StandingState::Joining.because("searching for peers")
         }

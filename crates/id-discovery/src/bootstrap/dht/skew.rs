@@ -10,7 +10,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use iroh::Endpoint;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::{bootstrap::relay_clock::seconds_ahead, core::Now, net::Clock};
@@ -20,6 +20,8 @@ const TOLERANCE_SECS: u64 = 30;
 /// Interval at which the wall clock is compared with the monotonic one. Origin: a clock that NTP
 /// has just set must not stay corrected for long.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// Interval of the measurements while the clocks differ. Origin: a slot lasts as long.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval of the attempts while the relay tells no time. Origin: some 6 kB each.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
@@ -28,6 +30,25 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 pub(super) struct Skew(pub(super) i64);
 
 impl Skew {
+    /// Returns the skew after a measurement of `secs`. A small change is ignored, since each change
+    /// restarts the search.
+    fn after(self, secs: i64) -> Self {
+        if secs.unsigned_abs() <= TOLERANCE_SECS {
+            return Self::default();
+        }
+        if secs.abs_diff(self.0) <= TOLERANCE_SECS {
+            return self;
+        }
+        let direction = if secs > 0 { "ahead of" } else { "behind" };
+        warn!(
+            event = "rendezvous",
+            "this clock is {} s {direction} the relay's; searching the DHT by the relay's time. Set \
+             the wrong clock, preferably by NTP",
+            secs.unsigned_abs()
+        );
+        Self(secs)
+    }
+
     pub(super) fn correct(self, now: Now) -> Now {
         let by = Duration::from_secs(self.0.unsigned_abs());
         let unix = if self.0 > 0 { now.unix.saturating_sub(by) } else { now.unix + by };
@@ -35,33 +56,31 @@ impl Skew {
     }
 }
 
-/// Streams the skew, at the start and after each step of the wall clock.
+/// Streams the skew: at the start, after each step of the wall clock, and regularly while there is
+/// one, since either clock may be corrected.
 pub(super) fn changes(endpoint: Endpoint, clock: Clock) -> BoxStream<'static, Skew> {
-    let round = move |()| {
-        let measured = stream::once(measure(endpoint.clone()));
-        measured.chain(stream::once(async move {
-            stepped(clock).await;
-            Skew::default()
-        }))
+    // The state is the last measurement, unless a step has outdated it.
+    let next = move |last: Option<Skew>| {
+        let endpoint = endpoint.clone();
+        async move {
+            if let Some(last) = last {
+                let wait = if last == Skew::default() { Duration::MAX } else { REPEAT_INTERVAL };
+                if timeout(wait, stepped(clock)).await.is_ok() {
+                    return Some((Skew::default(), None));
+                }
+            }
+            let skew = last.unwrap_or_default().after(measure(&endpoint).await);
+            Some((skew, Some(skew)))
+        }
     };
-    stream::repeat(()).flat_map(round).boxed()
+    stream::unfold(None, next).boxed()
 }
 
-async fn measure(endpoint: Endpoint) -> Skew {
+async fn measure(endpoint: &Endpoint) -> i64 {
     loop {
-        match seconds_ahead(&endpoint).await {
+        match seconds_ahead(endpoint).await {
+            Some(secs) => return secs,
             None => sleep(RETRY_INTERVAL).await,
-            Some(secs) if secs.unsigned_abs() <= TOLERANCE_SECS => return Skew::default(),
-            Some(secs) => {
-                let direction = if secs > 0 { "ahead of" } else { "behind" };
-                warn!(
-                    event = "rendezvous",
-                    "this clock is {} s {direction} the relay's; searching the DHT by the relay's \
-                     time. Set the clock, preferably by NTP",
-                    secs.unsigned_abs()
-                );
-                return Skew(secs);
-            }
         }
     }
 }
@@ -72,5 +91,16 @@ async fn stepped(clock: Clock) {
     let before = epoch(clock.now());
     while epoch(clock.now()).abs_diff(before).as_secs() <= TOLERANCE_SECS {
         sleep(CHECK_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skew_follows_only_large_changes() {
+        let after = [(0, 20), (0, -180), (180, 181), (180, 120), (180, 5)];
+        assert_eq!(after.map(|(skew, secs)| Skew(skew).after(secs).0), [0, -180, 180, 120, 0]);
     }
 }

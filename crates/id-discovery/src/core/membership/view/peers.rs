@@ -48,6 +48,11 @@ impl View {
         self.records().count(RecordState::is_gone)
     }
 
+    /// Returns the number of peers that are in the table, but omitted from [`Self::entries`].
+    pub(crate) fn n_out_of_reach(&self) -> usize {
+        self.records().count(|it| it == RecordState::OutOfReach)
+    }
+
     /// Returns whether a peer is lost or out of reach.
     pub(crate) fn has_missing(&self) -> bool {
         self.records().count(RecordState::is_missing) > 0
