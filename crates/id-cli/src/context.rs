@@ -130,7 +130,8 @@ impl CommandContext {
     }
 
     /// Lets `endpoint` find the bare ids among `nodes` in the DHT. That is a third party, so it is
-    /// used only beside the public relays.
+    /// used only in a public network, beside the public relays, and unless this machine's node
+    /// avoids it.
     #[cfg(feature = "dht")]
     pub(crate) fn locate_in_dht(
         &self,
@@ -142,12 +143,19 @@ impl CommandContext {
         let is_bare =
             |it: &&EndpointAddr| it.ip_addrs().next().is_none() && it.relay_urls().count() != 1;
         let ids: Vec<_> = nodes.iter().filter(is_bare).map(|it| it.id).collect();
+        let avoids_dht = || {
+            let node = self.local().data_dir().and_then(id_node::settings::running);
+            node.is_some_and(|it| it.no_dht == Some(true) || it.dht_bootstrap.is_some())
+        };
+        if ids.is_empty() || network.is_private() || avoids_dht() {
+            return;
+        }
         let mut bound = self.bound();
         let Some(bound) = bound.iter_mut().find(|it| it.endpoint.id() == endpoint.id()) else {
             return;
         };
         let is_public = |it: &(Relays, _)| it.0.servers == id_node::endpoint::Relay::Default;
-        if ids.is_empty() || !bound.kept.as_ref().is_some_and(is_public) {
+        if !bound.kept.as_ref().is_some_and(is_public) {
             return;
         }
         if let (None, Ok(lookups)) = (&bound.dht, endpoint.address_lookup()) {

@@ -50,7 +50,7 @@ pub(crate) async fn nodes(mut args: NodeArgs<'_>, ctx: &CommandContext) -> Resul
         resolve_start(arg, &mut names).await?;
     }
     peers.extend(args.crawl.iter().flat_map(|it| it.bootstrap_peers()).cloned());
-    for (arg, host) in unresolved.into_iter().filter(|_| args.hosts != HostRule::Any) {
+    for (arg, host) in unresolved.into_iter().filter(|_| args.hosts != HostRule::Unresolved) {
         let network = network_at(&host, args.hosts, args.network.as_deref(), &peers, ctx)?;
         let found = hosts::resolve(&[host], &network, ctx).await?.remove(0)?;
         **arg = NodeArg::Peer(PeerRef::Addr(found));

@@ -125,8 +125,10 @@ pub(crate) struct NodeArgs<'a> {
 pub(crate) enum HostRule {
     /// One that proves to be in the command's network.
     Member,
-    /// Any, or none: the command diagnoses the host, and so looks it up itself.
+    /// Any.
     Any,
+    /// Any, or none: the command diagnoses the host, and so looks it up itself.
+    Unresolved,
     /// None: whoever answers at an address must not decide whom the command affects.
     Refused,
 }
@@ -193,7 +195,7 @@ impl Command {
                 queried: Vec::new(),
                 subjects: args.nodes.iter_mut().collect(),
                 purpose: Purpose::Diagnose,
-                hosts: HostRule::Any,
+                hosts: HostRule::Unresolved,
                 network: None,
                 crawl: None,
                 has_start: false,

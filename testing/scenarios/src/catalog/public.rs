@@ -77,15 +77,17 @@ fn silence(world: &mut World) -> Result<Finding> {
         guest.hear(&[cause, "still listening"]).map(drop)
     };
     hears(world, "no node of this network online")?;
-    world.end_helper("dht");
+    // A node that has never had a peer must not wait for the table of its guest.
     world.start(1, &["--relay", &relay])?;
+    await_standing(world, 1, "alone")?;
+    world.expect(2, &[&GUEST[..], &["--relay", &relay]].concat(), 0)?;
+    world.end_helper("dht");
     hears(world, "a relay responds, but the DHT does not")?;
     world.end_helper("relay");
     hears(world, "neither the DHT nor a relay responds")?;
     // A machine without the internet is a working network.
-    await_standing(world, 1, "alone")?;
-    let [_, said] = world.expect(1, &["peers"], 0)?;
-    ensure!(said.contains("the DHT does not respond"), "{said}");
+    let warning = "the DHT does not respond";
+    until("it warns", || Ok(world.expect(1, &["peers"], 0)?[1].contains(warning)))?;
     world.start_dht()?;
     until("the warning ends", || Ok(!world.expect(1, &["peers"], 0)?[1].contains("DHT")))?;
     Ok(Finding::count(0))
@@ -115,9 +117,14 @@ fn by_id(world: &mut World) -> Result<Finding> {
     until("it has published its address", || Ok(!world.get(1, "/metrics")?.contains(published)))?;
     let id = world.id(1)?;
     world.expect(2, &["peers", &id], 0)?;
+    let reference = world.reference(1)?;
+    world.expect(2, &["ping", reference.split(['@', ',']).nth(1).unwrap_or_default()], 0)?;
     // Without relays, `id-cli` contacts no third party.
     let [_, said] = world.expect(2, &["peers", &id, "--no-relay"], 5)?;
     ensure!(said.contains("no_address"), "{said}");
+    // Nor does it use the DHT beside a node that avoids it.
+    world.start(2, &["--no-dht"])?;
+    world.expect(2, &["peers", &id], 5)?;
     Ok(Finding::count(0))
 }
 
