@@ -174,7 +174,7 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
         mut skews: BoxStream<'static, Skew>,
     ) {
         let (mut changes, mut skew) = (self.storage.changes(), Skew::default());
-        let mut told_core = None;
+        let (mut measured, mut told_core) = (skew, None);
         loop {
             let due = self.clock.instant(self.search.next_due());
             let event = tokio::select! {
@@ -199,10 +199,14 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
                 }
                 Some(()) = self.resolving.next() => continue,
                 Some(event) = changes.next() => event,
-                Some(new) = skews.next() => match std::mem::replace(&mut skew, new) == new {
-                    true => continue,
-                    false => Event::Moved,
-                },
+                Some(new) = skews.next() => {
+                    let is_new = std::mem::replace(&mut measured, new) == Skew::default();
+                    let next = if is_new { new } else { skew.in_turn(new, self.search.is_isolated()) };
+                    if std::mem::replace(&mut skew, next) == next {
+                        continue;
+                    }
+                    Event::Moved
+                }
                 () = sleep_until(due.into()) => Event::Tick,
             };
             for effect in self.search.handle(event, skew.correct(self.clock.now())) {

@@ -360,7 +360,7 @@ impl Search {
         slots.iter().map(|(kind, minute)| SlotId::new(*kind, *minute)).collect()
     }
 
-    fn is_isolated(&self) -> bool {
+    pub(super) fn is_isolated(&self) -> bool {
         self.view.neighbours.is_empty()
     }
 

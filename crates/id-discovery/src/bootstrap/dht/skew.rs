@@ -42,11 +42,18 @@ impl Skew {
         let direction = if secs > 0 { "ahead of" } else { "behind" };
         warn!(
             event = "rendezvous",
-            "this clock is {} s {direction} the relay's; searching the DHT by the relay's time. Set \
-             the wrong clock, preferably by NTP",
+            "this clock is {} s {direction} the relay's; searching the DHT by both. Set the \
+             wrong clock, preferably by NTP",
             secs.unsigned_abs()
         );
         Self(secs)
+    }
+
+    /// Returns the skew for the next minute, if the clocks still differ. Either clock may be the wrong
+    /// one, so an isolated node uses them in turn. Readers cover two minutes, and so find it by both.
+    pub(super) fn in_turn(self, measured: Self, is_isolated: bool) -> Self {
+        let follows_relay = self != Self::default();
+        if follows_relay == is_isolated { Self::default() } else { measured }
     }
 
     pub(super) fn correct(self, now: Now) -> Now {
@@ -97,6 +104,14 @@ async fn stepped(clock: Clock) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn isolated_node_alternates_between_the_clocks() {
+        let (own, relay) = (Skew::default(), Skew(180));
+        assert_eq!([own, relay].map(|it| it.in_turn(relay, true)), [relay, own]);
+        assert_eq!([own, relay].map(|it| it.in_turn(relay, false)), [own, relay]);
+        assert_eq!(relay.in_turn(Skew(240), true), own, "even if the relay's clock drifts");
+    }
 
     #[test]
     fn skew_follows_only_large_changes() {
