@@ -243,6 +243,18 @@ fn dns_fault_explains_dht_and_relay() {
 }
 
 #[test]
+fn silent_dht_is_blamed_on_a_filter_or_on_missing_ipv4() {
+    let seen = |facts: &Facts| super::dht::judge(facts).seen;
+    let facts = Facts { dht: Some(dead_dht()), ..well() };
+    assert!(seen(&facts).contains("doesn't respond"));
+    let routes = Routes { v4: None, v6: Some("2001:db8::1".parse().unwrap()) };
+    assert!(seen(&Facts { routes, ..facts }).contains("needs IPv4"));
+    let names = vec![name(Err(Name::FILTERED.to_owned()))];
+    let dht = Some(DhtCheck { n_bootstrap: 0, ..dead_dht() });
+    assert!(seen(&Facts { names, dht, ..well() }).contains("DNS filter"));
+}
+
+#[test]
 fn partial_dns_failure_is_a_warning() {
     let names = vec![name(Ok(())), name(Err("no address".to_owned()))];
     let facts = Facts { names, ..well() };

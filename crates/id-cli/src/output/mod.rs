@@ -129,7 +129,11 @@ impl<W: Write> Printer<W> {
         let is_plain = matches!(self.how, PrintMode::AtEnd(Format::Table, _))
             && self.detail == Detail::Usual
             && self.only == PeerFilter::default();
-        (is_plain && !document.header.network.private && n_gone > MAX_GONE_STRANGERS)
+        // The peers that an incomplete list misses may well be running.
+        (is_plain
+            && document.crawl.complete
+            && !document.header.network.private
+            && n_gone > MAX_GONE_STRANGERS)
             .then(|| format!("{n_gone} nodes have come and gone; -v lists them"))
     }
 
