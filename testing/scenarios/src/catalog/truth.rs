@@ -39,7 +39,7 @@ struct Situation {
 }
 
 const HEALTHY: Readings = Readings {
-    table: "10.77.0.3 up now ●db",
+    table: "10.77.0.3 up now ●db:unchecked",
     json: "10.77.0.3 here, complete, 1 selected",
     tsv: "listed",
     exit_code: "0",
@@ -151,7 +151,7 @@ const LEFT: Readings = Readings {
 
 /// The nodes have punched a hole, through which no other program gets.
 const BEHIND_NAT: Readings = Readings {
-    table: "192.168.3.2 up now ●db",
+    table: "192.168.3.2 up now ●db:unchecked",
     json: "192.168.3.2 here, complete, 1 selected",
     peers_json: "192.168.3.2 here, complete",
     hosts_script: "exit 0",
@@ -169,7 +169,7 @@ const SITUATIONS: &[Situation] = &[
         prepare: two_cards,
         happen: |_| Ok(()),
         expected: Readings {
-            table: "10.78.0.3 up now ●db",
+            table: "10.78.0.3 up now ●db:unchecked",
             json: "10.78.0.3 here, complete, 1 selected",
             addresses: "10.78.0.3 exit 0",
             peers_json: "10.78.0.3 here, complete",
