@@ -259,7 +259,7 @@ struct Search<'a> {
     printer: Printer,
     /// The `--resume` journal, and the responses already in it.
     resumed: Option<(Journal, Past)>,
-    /// Why a listener has heard nobody so far.
+    /// Why a listener has received no announcement so far.
     silence: Option<Silence>,
 }
 
@@ -274,7 +274,7 @@ struct Outcome {
     found: Vec<SignedAnnouncement>,
     /// The error of a failed or partial import.
     not_handed: Option<CliError>,
-    /// Why a listener has heard nobody.
+    /// Why a listener has received no announcement.
     silence: Option<Silence>,
     /// The standing of a node that lists only itself, if it explains that.
     lone: Option<Standing>,

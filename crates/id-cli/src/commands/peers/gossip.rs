@@ -204,7 +204,7 @@ impl Search<'_> {
         }
     }
 
-    /// Says why nobody is heard, as soon as that is known. A node may still appear until the timeout.
+    /// Prints the cause of the silence once it is known. A node may still appear until the timeout.
     fn explain_silence(&mut self, observer: &Observer) {
         self.progress.on_known(0);
         let has_relays = self.settings.relay.servers != Relay::Disabled;

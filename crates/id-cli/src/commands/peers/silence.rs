@@ -1,4 +1,4 @@
-//! Why a listener without a bootstrap peer hears nobody.
+//! Why a listener receives no announcement.
 
 use id_client::iroh::{Endpoint, Watcher};
 use id_node::checkup::DhtContact;
