@@ -242,7 +242,7 @@ const SINGLE: &[Scenario] = &[
     alone(Release, "revocations-3-of-19",      19, NONE,          &|it| truth::churn::revocations(it, 3), "3 revocations among 19, each of which is a handover"),
     s(Bench,   "revocations-20-of-30",         30, NONE,          &|it| truth::churn::revocations(it, 20), "the same among 30, who saturate two cores, and then suspect each other"),
     s(Ci,      "readers",                      7,  NONE,          &|it| readers::history(it, 2, Work::Mixed), "all surfaces are read during revocations, restarts and faults: short answers that claim success"),
-    s(Ci,      "readers-beside-the-dead",      6,  NONE,          &readers::absences::beside_the_dead, "a node restarts, and is cut off, while other machines die: surfaces that it refuses for too long"),
+    alone(Ci,  "readers-beside-the-dead",      6,  NONE,          &readers::absences::beside_the_dead, "a node restarts, and is cut off, while other machines die: surfaces that it refuses for too long"),
     s(Ci,      "readers-beside-a-laggard",     5,  within(20),    &readers::absences::beside_a_laggard, "a laptop sleeps during a revocation: a new ticket gets a list, with a warning"),
     s(Ci,      "readers-lossy",                4,  NONE,          &|it| readers::snapshots::whole_answers(it, 60, 3, 3), "queries at 3 % loss: successes that lack states"),
     alone(Release, "readers-lossy-1000",       4,  NONE,          &|it| readers::snapshots::whole_answers(it, 1000, 4, 3), "the same, a thousand times"),

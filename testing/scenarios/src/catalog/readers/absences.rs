@@ -1,6 +1,9 @@
 //! Bounds the time for which one missing machine keeps the readers of the others waiting.
 
-use std::time::{Duration, Instant};
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
 
@@ -77,18 +80,26 @@ pub(crate) fn beside_the_dead(world: &mut World) -> Result<Finding> {
             world.heal(&[FAULTY_HOST])?;
         }
         until("the node lists the database", || lists_database(world))?;
-        let start = Instant::now();
-        let mut surfaces = SURFACES;
-        surfaces.sort_by_key(|it| !UNAFFECTED.contains(&it.0));
-        for surface in surfaces {
-            Reader::new(world, FAULTY_HOST, surface, &names).await_complete()?;
-            let is_unaffected = UNAFFECTED.contains(&surface.0);
+        for ((surface, _), wait) in SURFACES.into_iter().zip(waits(world, &names)?) {
+            let is_unaffected = UNAFFECTED.contains(&surface);
             let bound = if is_unaffected { MAX_UNAFFECTED_WAIT } else { MAX_LIST_WAIT };
-            late += usize::from(start.elapsed() > bound);
-            note += &format!("\nafter {round}, {}: {:.1?}", surface.0, start.elapsed());
+            late += usize::from(wait > bound);
+            note += &format!("\nafter {round}, {surface}: {wait:.1?}");
         }
     }
     Ok(Finding::count(late).noting(note))
+}
+
+/// Returns the time until each surface lists `names`. All are read at once, so that each is queried
+/// from the start, and no time includes the wait for another surface.
+fn waits(world: &World, names: &[String]) -> Result<Vec<Duration>> {
+    let readers = SURFACES.map(|it| Reader::new(world, FAULTY_HOST, it, names));
+    let start = Instant::now();
+    thread::scope(|scope| {
+        let threads = readers
+            .map(|mut it| scope.spawn(move || it.await_complete().map(|()| start.elapsed())));
+        threads.into_iter().map(|it| it.join().expect("readers do not panic")).collect()
+    })
 }
 
 /// A laptop with a long failure timeout sleeps during a revocation. Measures how long a client with
