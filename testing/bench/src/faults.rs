@@ -34,7 +34,10 @@ use self::{
     runner::{Measurement, Runner},
 };
 pub(super) use self::{
-    scale::{Scale, forming_rows, overload_rows, rest_rows, roster_rows, thousand_rows},
+    scale::{
+        Scale, forming_rows, overload_rows, query_rows, rest_rows, roster_rows, thousand_rows,
+        wide_area_rows,
+    },
     trial::TrialArgs,
 };
 use super::Report;

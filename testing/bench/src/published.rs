@@ -22,8 +22,10 @@ const SETTING: &str = "setting";
 /// How often a scenario with a single time runs. Origin: the fewest runs that have a median.
 const N_RUNS: usize = 3;
 /// The name and the header of each table.
-const TABLES: [(&str, [&str; 3]); 12] = [
+const TABLES: [(&str, [&str; 3]); 14] = [
+    ("queries", ["figure", "id", "Serf"]),
     ("forming", ["figure", "id", "Serf"]),
+    ("wide", ["figure", "id", "Serf"]),
     ("thousand", ["figure", "id", ""]),
     ("overload", ["figure", "id", ""]),
     ("roster", ["figure", "`init` and `join`", "bare secret"]),
@@ -87,7 +89,9 @@ fn measure(
         Ok(vec![[figure.into(), runs(findings.iter().filter_map(|it| it.value()), 1), "".into()]])
     };
     let parts = match table {
+        "queries" => vec![faults::query_rows(dir)?],
         "forming" => vec![faults::forming_rows(dir)?],
+        "wide" => vec![faults::wide_area_rows(dir)?],
         "thousand" => vec![faults::thousand_rows(dir)?],
         "overload" => vec![faults::overload_rows(dir)?],
         "roster" => vec![faults::roster_rows(dir)?],

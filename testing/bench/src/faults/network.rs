@@ -117,11 +117,13 @@ fn port(host: usize) -> String {
     format!("host{host}")
 }
 
-fn ip(script: &str) -> Result<()> {
+/// Runs the commands of `ip` in `script`.
+pub(super) fn ip(script: &str) -> Result<()> {
     id_scenarios::batch(Command::new("ip"), script)
 }
 
-fn nft(script: &str) -> Result<()> {
+/// Runs the commands of `nft` in `script`.
+pub(super) fn nft(script: &str) -> Result<()> {
     let mut command = Command::new("nft");
     command.args(["-f", "-"]);
     id_scenarios::batch(command, script)

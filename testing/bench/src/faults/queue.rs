@@ -1,4 +1,4 @@
-//! Bufferbloat without netem: a TUN device that returns each packet after a varying delay.
+//! Delay without netem: a TUN device that returns each packet later.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -19,8 +19,22 @@ const RAMP: Duration = Duration::from_secs(5);
 /// Packets that are read but not yet queued. Origin: a guess; the device buffers further ones.
 const BACKLOG: usize = 1024;
 
-/// Creates the device. It delays packets for `duration`, and forwards them at once afterwards.
-pub(super) fn spawn(device: &str, duration: Duration) -> Result<()> {
+/// Returns the delays of a buffer that repeatedly fills for `duration`, and then stays empty.
+pub(super) fn bufferbloat(duration: Duration) -> impl Fn(Duration) -> Duration {
+    move |now| {
+        let ramps = now.div_duration_f64(RAMP) % 4.0;
+        match now < duration && ramps < 2.0 {
+            true => PEAK_DELAY.mul_f64(ramps.min(1.0)),
+            false => Duration::ZERO,
+        }
+    }
+}
+
+/// Creates the device. `delay` maps the time since then to the delay of a packet that arrives.
+pub(super) fn spawn(
+    device: &str,
+    delay: impl Fn(Duration) -> Duration + Send + 'static,
+) -> Result<()> {
     let tun = Tun::new_named(Interface::new(device)?).context("can't create a TUN device")?;
     let tun = Arc::new(tun);
     let (reader, (sender, packets)) = (Arc::clone(&tun), sync_channel(BACKLOG));
@@ -30,16 +44,19 @@ pub(super) fn spawn(device: &str, duration: Duration) -> Result<()> {
             && sender.send(buffer[..len].to_vec()).is_ok()
         {}
     });
-    thread::spawn(move || forward(&packets, &tun, Queue::new(duration)));
+    thread::spawn(move || forward(&packets, &tun, delay));
     Ok(())
 }
 
-fn forward(packets: &Receiver<Vec<u8>>, tun: &Tun, mut queue: Queue) {
-    let start = Instant::now();
+fn forward(packets: &Receiver<Vec<u8>>, tun: &Tun, delay: impl Fn(Duration) -> Duration) {
+    let (start, mut queue) = (Instant::now(), Queue::default());
     loop {
         let due = queue.next_due().unwrap_or(Duration::MAX);
         match packets.recv_timeout(due.saturating_sub(start.elapsed())) {
-            Ok(packet) => queue.push(start.elapsed(), packet),
+            Ok(packet) => {
+                let now = start.elapsed();
+                queue.push(now + delay(now), packet);
+            }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
@@ -52,7 +69,6 @@ fn forward(packets: &Receiver<Vec<u8>>, tun: &Tun, mut queue: Queue) {
 /// A queue of delayed IPv4 packets, in order for each source and destination.
 #[derive(Debug, Default)]
 struct Queue {
-    duration: Duration,
     /// Packets by due time and arrival order.
     packets: BTreeMap<(Duration, u64), Vec<u8>>,
     /// The due time of the last packet of each pair of addresses.
@@ -61,13 +77,8 @@ struct Queue {
 }
 
 impl Queue {
-    fn new(duration: Duration) -> Self {
-        Self { duration, ..Self::default() }
-    }
-
-    fn push(&mut self, now: Duration, packet: Vec<u8>) {
+    fn push(&mut self, earliest: Duration, packet: Vec<u8>) {
         let Some(addrs) = packet.get(12..20).filter(|_| packet[0] >> 4 == 4) else { return };
-        let earliest = now + self.delay(now);
         let due = self.last_due.entry(addrs.to_vec()).or_default();
         *due = earliest.max(*due);
         self.packets.insert((*due, self.n_pushed), packet);
@@ -81,14 +92,6 @@ impl Queue {
     fn next_due(&self) -> Option<Duration> {
         self.packets.keys().next().map(|(due, _)| *due)
     }
-
-    fn delay(&self, now: Duration) -> Duration {
-        let ramps = now.div_duration_f64(RAMP) % 4.0;
-        match now < self.duration && ramps < 2.0 {
-            true => PEAK_DELAY.mul_f64(ramps.min(1.0)),
-            false => Duration::ZERO,
-        }
-    }
 }
 
 #[cfg(test)]
@@ -101,8 +104,8 @@ mod tests {
 
     #[test]
     fn delay_rises_holds_and_vanishes() {
-        let queue = Queue::new(Duration::from_secs(40));
-        let delay = |ms| queue.delay(Duration::from_millis(ms)).as_millis();
+        let delay_at = bufferbloat(Duration::from_secs(40));
+        let delay = |ms| delay_at(Duration::from_millis(ms)).as_millis();
         let times = [0, 2_500, 5_000, 9_999, 10_000, 22_500, 45_000];
         assert_eq!(times.map(delay), [0, 1_500, 3_000, 3_000, 0, 1_500, 0]);
     }
@@ -110,8 +113,8 @@ mod tests {
     #[test]
     fn packets_of_one_flow_stay_in_order() {
         let secs = Duration::from_secs;
-        let mut queue = Queue::new(secs(60));
-        queue.push(secs(9), packet(1, 1));
+        let mut queue = Queue::default();
+        queue.push(secs(12), packet(1, 1));
         queue.push(secs(10), packet(1, 0));
         queue.push(secs(10), packet(2, 2));
         assert_eq!(queue.pop(secs(10)), Some(packet(2, 2)));

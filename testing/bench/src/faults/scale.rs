@@ -4,6 +4,7 @@
 mod fleet;
 mod slow_clock;
 mod trial;
+mod wide_area;
 
 use std::{
     env,
@@ -60,6 +61,11 @@ enum Case {
     /// 100 members start, ten a second, and one is revoked
     #[value(name = "form-100")]
     Form100,
+    /// 100 start at a round trip of 80 ms and 1 % loss, one is revoked, and ten crash
+    #[value(name = "wide-100")]
+    Wide100,
+    /// A script lists 100 members, before and after one of them crashes
+    Queries,
     /// 150 start
     #[value(name = "form-150")]
     Form150,
@@ -85,7 +91,7 @@ impl Case {
 
     fn n_members(self) -> usize {
         match self {
-            Self::Idle | Self::Life | Self::Form100 => 100,
+            Self::Idle | Self::Life | Self::Form100 | Self::Wide100 | Self::Queries => 100,
             Self::Form150 => 150,
             Self::Burst | Self::Starved => 200,
             Self::Form300 | Self::Slow300 => 300,
@@ -153,7 +159,9 @@ impl Case {
             (Self::Life, Figure::Revocation) => Some(10.0),
             (Self::Life, Figure::RevocationCpu) => Some(20.0),
             (Self::Life, Figure::RevocationBytes) => Some(40.0),
-            (Self::Life | Self::Form150 | Self::Form300, Figure::FalseEvents) => Some(0.0),
+            (Self::Life | Self::Wide100 | Self::Form150 | Self::Form300, Figure::FalseEvents) => {
+                Some(0.0)
+            }
             // An overload must end with correct lists, however long that takes.
             (Self::Form300, _) => None,
             (Self::Slow300 | Self::Slow1000, Figure::FalseEvents) => Some(0.0),
@@ -209,6 +217,20 @@ pub(crate) fn forming_rows(programs: &Path) -> Result<Vec<Row>> {
     published(Case::Form100, &figures, programs)
 }
 
+/// Returns the published figures of a network whose links have delay and loss.
+pub(crate) fn wide_area_rows(programs: &Path) -> Result<Vec<Row>> {
+    use Figure::{Bytes, Complete, Crashes, FalseEvents, IdleTraffic, Revocation};
+    let figures = [Complete, Bytes, IdleTraffic, Revocation, Crashes, FalseEvents];
+    published(Case::Wide100, &figures, programs)
+}
+
+/// Returns the published times for which a script waits for a list.
+pub(crate) fn query_rows(programs: &Path) -> Result<Vec<Row>> {
+    use Figure::{Crawl, CrawlAtCrash, CrawlBesideLost, List, ListAtCrash, Table};
+    let figures = [Table, List, Crawl, ListAtCrash, CrawlAtCrash, CrawlBesideLost];
+    published(Case::Queries, &figures, programs)
+}
+
 /// Returns the published figures of a thousand members with slowed clocks.
 pub(crate) fn thousand_rows(programs: &Path) -> Result<Vec<Row>> {
     use Figure::{
@@ -239,7 +261,7 @@ pub(crate) fn roster_rows(programs: &Path) -> Result<Vec<Row>> {
 fn published(case: Case, figures: &[Figure], programs: &Path) -> Result<Vec<Row>> {
     let (n_runs, n_of_peer) = match case {
         // A run takes half an hour.
-        Case::Slow1000 => (2, 0),
+        Case::Slow1000 => (1, 0),
         // This tests for correct lists, and compares no times.
         Case::Form300 => (1, 0),
         _ => (3, 3),

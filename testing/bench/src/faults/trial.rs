@@ -175,7 +175,7 @@ impl Driver<'_> {
     }
 
     fn delay_packets(&self, senders: &Range<usize>, duration: Duration) -> Result<()> {
-        queue::spawn(QUEUE_DEVICE, duration)?;
+        queue::spawn(QUEUE_DEVICE, queue::bufferbloat(duration))?;
         self.cluster.network.divert(senders.clone())?;
         sleep(duration);
         Ok(())

@@ -5,13 +5,14 @@ use std::{
     env, fs,
     io::{BufRead, BufReader},
     net::SocketAddr,
+    ops::Range,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use id_harness::{Process, poll};
 use id_testbed::{project::capture, usage::Usage};
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,20 @@ const OBSERVED_EVERY: usize = 20;
 const SERF_KEYS: [&str; 2] = ["b25seSBhIGJlbmNobWFyaw==", "YW5vdGhlciBvbmUgaGVyZQ=="];
 /// The file of the reusable invitation.
 const REUSABLE: &str = "invitation";
+
+/// The ports on which members talk to each other. Those of their local servers follow.
+pub(super) const PEER_PORTS: Range<usize> = 20_000..25_000;
+
+/// A way in which a script lists the members. Serf has no crawl, and returns its agent's list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Query {
+    /// One node's list, as a table.
+    Table,
+    /// The same as JSON.
+    List,
+    /// JSON, for which each listed member is dialled.
+    Crawl,
+}
 
 /// How the members are admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +149,33 @@ impl<'a> Fleet<'a> {
             .map(drop)
     }
 
+    /// Runs a query on an observed member, and returns its duration. Fails if it omits a member that runs.
+    pub(super) fn time(&self, query: Query) -> Result<Duration> {
+        let mut command = if self.kind == Kind::Serf {
+            let format = if query == Query::Table { "-format=text" } else { "-format=json" };
+            let mut serf = self.command("serf".into());
+            serf.args(["members", format, &format!("-rpc-addr={}", server(1))]);
+            serf
+        } else {
+            self.cli(
+                1,
+                match query {
+                    Query::Table => "peers",
+                    Query::List => "peers --json --depth 0",
+                    Query::Crawl => "peers --json",
+                },
+            )
+        };
+        let start = Instant::now();
+        let output = capture(&mut command)?;
+        let took = start.elapsed();
+        let words: BTreeSet<_> = output.split(|it: char| !it.is_alphanumeric()).collect();
+        for member in self.members.keys() {
+            ensure!(words.contains(&*format!("n{member}")), "{query:?} omits n{member}");
+        }
+        Ok(took)
+    }
+
     fn victims(&self, n: usize) -> Vec<usize> {
         let candidates = self.members.keys().copied().filter(|it| *it > 1 && !is_observed(*it));
         candidates.step_by(self.len() / (n + 2)).take(n).collect()
@@ -153,7 +195,8 @@ impl<'a> Fleet<'a> {
 
     /// Starts a member. With a roster, `enrolment` is its command; the others use the first one's address.
     fn start(&mut self, member: usize, enrolment: &str) -> Result<()> {
-        let (seed, bind, server) = (addr(20_000), addr(20_000 + member), server(member));
+        let (seed, bind, server) =
+            (addr(PEER_PORTS.start), addr(PEER_PORTS.start + member), server(member));
         let node = format!(
             "--data-dir n{member} --name n{member} --bind {bind} --http {server} --no-mdns"
         );
@@ -229,7 +272,7 @@ fn addr(port: usize) -> SocketAddr {
 }
 
 fn server(member: usize) -> SocketAddr {
-    addr(25_000 + member)
+    addr(PEER_PORTS.end + member)
 }
 
 fn is_observed(member: usize) -> bool {

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Case,
-    fleet::{Fleet, Kind},
-    slow_clock,
+    fleet::{Fleet, Kind, Query},
+    slow_clock, wide_area,
 };
 
 const START_GAP: Duration = Duration::from_millis(100);
@@ -38,6 +38,8 @@ const N_JOINS: usize = 5;
 /// How long the costs of a revocation count after the lists are correct. Origin: the members have
 /// then left the old network.
 const AFTERMATH: Duration = Duration::from_secs(20);
+/// The calls of a query whose median is its time.
+const N_CALLS: usize = 15;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Figure {
@@ -62,6 +64,12 @@ pub(super) enum Figure {
     FalseEvents,
     Restart,
     RestartEvents,
+    Table,
+    List,
+    Crawl,
+    ListAtCrash,
+    CrawlAtCrash,
+    CrawlBesideLost,
 }
 
 impl Figure {
@@ -89,6 +97,12 @@ impl Figure {
             Self::RestartEvents => ("members reported lost meanwhile", 0),
             Self::Crashes => ("ten crashes known after, s", 1),
             Self::FalseEvents => ("false events", 0),
+            Self::Table => ("one node's table, ms", 0),
+            Self::List => ("its list as JSON, ms", 0),
+            Self::Crawl => ("a crawl, ms", 0),
+            Self::ListAtCrash => ("the list just after a crash, ms", 0),
+            Self::CrawlAtCrash => ("a crawl just after a crash, ms", 0),
+            Self::CrawlBesideLost => ("a crawl once the member is lost, ms", 0),
         }
     }
 }
@@ -107,6 +121,9 @@ pub(super) struct Trial {
 impl Trial {
     pub(super) fn run(&self) -> Result<Outcome> {
         slow_clock::enter(self.case.slowdown(), &self.scratch)?;
+        if self.case == Case::Wide100 {
+            wide_area::install()?;
+        }
         let fleet = Fleet::found(self.kind, &self.programs, &self.scratch)?;
         let mut run = Run { fleet, slowdown: self.case.slowdown(), outcome: Outcome::new() };
         run.play(self.case, self.kind)?;
@@ -147,6 +164,11 @@ impl<'a> Run<'a> {
             Case::Life => self.live(since, kind),
             Case::Starved => self.starve(),
             Case::Form100 => self.revoke(),
+            Case::Wide100 => {
+                self.rest(since, SHORT_REST_TIME)?;
+                self.revoke().and_then(|()| self.crash())
+            }
+            Case::Queries => self.query(since, kind),
             Case::Form300 | Case::Slow300 | Case::Slow1000 => {
                 self.revoke().and_then(|()| self.crash())
             }
@@ -165,6 +187,35 @@ impl<'a> Run<'a> {
         let since = Instant::now();
         self.fleet.restart()?;
         self.await_lists(Figure::Restart, since).map(drop)
+    }
+
+    /// Times the queries of a script in a network at rest, and during and after a crash.
+    fn query(&mut self, since: Instant, kind: Kind) -> Result<()> {
+        let can_crawl = kind != Kind::Serf;
+        sleep(SHORT_REST_TIME.saturating_sub(since.elapsed()));
+        self.time(Figure::Table, Query::Table, N_CALLS)?;
+        self.time(Figure::List, Query::List, N_CALLS)?;
+        if can_crawl {
+            self.time(Figure::Crawl, Query::Crawl, N_CALLS)?;
+        }
+        self.fleet.crash(1);
+        self.time(Figure::ListAtCrash, Query::List, 1)?;
+        if can_crawl {
+            self.time(Figure::CrawlAtCrash, Query::Crawl, 1)?;
+            let is_lost = || Ok(self.fleet.are_lists_correct().then_some(()));
+            poll(Instant::now() + LIMIT, POLL_INTERVAL, is_lost)?
+                .context("no crash is reported")?;
+            self.time(Figure::CrawlBesideLost, Query::Crawl, N_CALLS)?;
+        }
+        Ok(())
+    }
+
+    /// Records the median time of `n` calls.
+    fn time(&mut self, figure: Figure, query: Query, n: usize) -> Result<()> {
+        let mut times = (0..n).map(|_| self.fleet.time(query)).collect::<Result<Vec<_>>>()?;
+        times.sort();
+        self.record(figure, times[n / 2].as_secs_f64() * 1000.0);
+        Ok(())
     }
 
     fn record(&mut self, figure: Figure, value: f64) {
@@ -266,6 +317,9 @@ impl<'a> Run<'a> {
 /// Returns the traffic so far.
 fn megabytes() -> Result<f64> {
     let devices = fs::read_to_string("/proc/net/dev")?;
-    let field = devices.split_once("lo:").and_then(|it| it.1.split_whitespace().next());
-    Ok(field.context("no loopback interface")?.parse::<f64>()? / 1e6)
+    let received = |device: &str| -> Option<f64> {
+        devices.split_once(&format!("{device}:"))?.1.split_whitespace().next()?.parse().ok()
+    };
+    let local = received("lo").context("no loopback interface")?;
+    Ok((local + received(wide_area::DEVICE).unwrap_or_default()) / 1e6)
 }
