@@ -52,8 +52,8 @@ jobs:
       matrix:
         part: [lab, hostile, compat, own-lock-1, own-lock-2,
           sweeps, access, overloads, handovers, thousand, histories-1, histories-2, store,
-          fuzz, features, targets, examples,
-          archive, debian, libraries, source, advisories]
+          fuzz, features, targets, arm, examples,
+          archive, debian, containers, libraries, source, advisories]
     runs-on: ubuntu-24.04
     # Twice the hour that a part should take, because hosted machines differ in speed.
     timeout-minutes: 120

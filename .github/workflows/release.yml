@@ -42,7 +42,7 @@ jobs:
       matrix:
         # The container sets the oldest glibc that the Debian packages and libraries accept.
         include:
-          - { os: ubuntu-24.04, container: "rust:1.95-bookworm", more: debian npm crates source }
+          - { os: ubuntu-24.04, container: "rust:1.95-bookworm", more: armv7 debian npm crates source }
           - { os: ubuntu-24.04-arm, container: "rust:1.95-bookworm", more: debian }
           - { os: macos-15 }
           - { os: macos-15-intel }
@@ -70,6 +70,9 @@ jobs:
           cargo install --locked --debug cargo-deb@3.8.0
           python3 -m venv target/venv
           echo "$PWD/target/venv/bin" >>"$GITHUB_PATH"
+      - name: Install the tools for 32-bit ARM
+        if: contains(matrix.more, 'armv7')
+        run: apt-get install --yes --no-install-recommends gcc-arm-linux-gnueabihf libc6-dev-armhf-cross qemu-user
       - uses: actions/setup-python@v6
         if: runner.os != 'Linux'
         with:

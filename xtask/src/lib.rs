@@ -4,6 +4,7 @@
 //! Scenarios, benchmarks and compatibility checks are libraries in `testing/`.
 
 mod architecture;
+mod arm;
 mod cross;
 mod demo;
 mod documents;

@@ -14,7 +14,7 @@ use id_system::bindings::{js, python};
 use id_testbed::project::{Binaries, Project, capture, pass};
 use tempfile::TempDir;
 
-use crate::demo;
+use crate::{arm::ARMV7, demo};
 
 /// Files that every package must contain.
 const LICENCES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];
@@ -45,6 +45,7 @@ pub(crate) struct Package {
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Kind {
     Archive,
+    Armv7,
     Debian,
     Python,
     Node,
@@ -72,6 +73,7 @@ impl Kind {
     fn builds(self) -> &'static [&'static str] {
         match self {
             Self::Archive => &["archive"],
+            Self::Armv7 => &["armv7"],
             Self::Debian => &["debian"],
             Self::Python => &["python"],
             Self::Node => &["node", "npm"],
@@ -88,6 +90,10 @@ impl Kind {
                 let mut lab = Command::new(env::current_exe()?);
                 lab.args(["lab", "run", "readme"]).args(RESOLVING);
                 pass(lab.args(["--no-build", "--programs"]).arg(unpacked.path()))
+            }
+            Self::Armv7 => {
+                let unpacked = unpack(&find("-gnueabihf.tar.gz", 1)?[0])?;
+                ARMV7.check_programs(project, &Binaries::in_dir(unpacked.path())?)
             }
             Self::Debian => find(".deb", 2).and_then(|_| debian::install_packages(dir)),
             Self::Python => python::check_wheel(project, &find(".whl", 1)?[0]),

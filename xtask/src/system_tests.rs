@@ -19,7 +19,7 @@ use id_system::{
 use id_testbed::project::{Project, in_dir, pass};
 use libtest_mimic::{Arguments, Trial};
 
-use crate::{features, test::SIMULATOR};
+use crate::{arm, features, test::SIMULATOR};
 
 const N_HISTORIES: u32 = 10_000;
 /// The number of shards into which the simulated histories are split. Each part of the release tier
@@ -95,6 +95,12 @@ pub(crate) fn all() -> Vec<Trial> {
         xtask("release::libraries::install", "package python node"),
         xtask("release::source::install", "package source"),
         xtask("release::targets::all", "cross"),
+        test("release::arm::arm64", |it| arm::ARM64.check(it)),
+        test("release::arm::armv7", |it| arm::ARMV7.check(it)),
+        xtask("release::archive::armv7", "package armv7"),
+        test("release::containers::podman", |it| {
+            pass(&mut in_dir(Command::new(it.root.join("testing/containers/run")), &it.root))
+        }),
     ];
     for (index, commit) in RELEASES.into_iter().enumerate() {
         let name = |prefix: &str| format!("{prefix}::{}", &commit[..7]);

@@ -8,11 +8,11 @@ use id_testbed::project::{Project, in_dir, line, pass};
 
 /// The parts of the release tier. Each should take at most an hour on two cores, with its builds.
 #[rustfmt::skip]
-const PARTS: [&str; 21] = [
+const PARTS: [&str; 23] = [
     "lab", "hostile", "compat", "own-lock-1", "own-lock-2",
     "sweeps", "access", "overloads", "handovers", "thousand", "histories-1", "histories-2", "store",
-    "fuzz", "features", "targets", "examples",
-    "archive", "debian", "libraries", "source",
+    "fuzz", "features", "targets", "arm", "examples",
+    "archive", "debian", "containers", "libraries", "source",
 ];
 
 /// The arguments of cargo that build the simulator's tests, and no others.
