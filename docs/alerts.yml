@@ -10,7 +10,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ with $labels.name }}{{ . }} at {{ end }}{{ $labels.instance }} isn't scraped"
-          description: "The node is gone, or its /metrics can't be reached from here. Look at its log, then at /livez on its machine. If it is retired, remove it with `id-cli revoke NAME`, or without a roster with `id-cli forget NAME` at the node that serves /targets."
+          description: "The node isn't running, or its /metrics can't be reached from here. Look at its log, then at /livez on its machine. If it is retired, remove it with `id-cli revoke NAME`, or without a roster with `id-cli forget NAME` at the node that serves /targets."
       - alert: IdNodeIsolated
         expr: id_isolated == 1 unless on (instance) id_standing{state="alone"} == 1
         for: 5m
@@ -27,7 +27,7 @@ groups:
         labels:
           severity: warn
         annotations:
-          summary: "The member {{ $labels.member }} stays off"
+          summary: "The member {{ $labels.member }} is missing"
           description: "It has stopped, crashed or lost its network. If it is gone for good, remove it with `id-cli revoke NAME`, or without a roster with `id-cli forget NAME` on each node. If it may be off, give it the tag intermittent=true."
       - alert: IdNodeNotMember
         expr: id_standing{state=~"revoked|expired|unlisted"} == 1

@@ -72,7 +72,7 @@ pub(crate) struct PeersArgs {
 
     /// Exit with 3 if fewer peers are listed, the queried node included
     ///
-    /// Peers that are down or don't match --tag don't count.
+    /// Peers that are gone or don't match --tag don't count.
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub(crate) min_peers: usize,
 

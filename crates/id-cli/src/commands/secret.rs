@@ -125,7 +125,7 @@ impl Operator {
         }
         self.remove_old().await?;
         messages::note(
-            "the old secret is removed; offline nodes receive the new one when they return",
+            "the old secret is removed; nodes that are gone receive the new one when they return",
         );
         Ok(Exit::Ok)
     }

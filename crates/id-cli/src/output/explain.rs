@@ -195,7 +195,7 @@ impl ExplainDocument {
             // The age of its announcement says nothing, because its neighbours monitor it.
             (Some("here"), _) => format!("{name} is up."),
             (Some("suspected"), _) => {
-                format!("{name} may be down: its neighbours no longer hear from it.")
+                format!("{name} is suspected: its neighbours no longer hear from it.")
             }
             (Some("out_of_reach"), _) => format!(
                 "{name} has been out of reach for {for_so_long}: the queried node hears no peers, \

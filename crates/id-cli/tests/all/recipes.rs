@@ -164,7 +164,7 @@ fn ssh_config_has_the_same_hosts() {
 fn event_handler_logs_crashes_and_services() {
     let (shell, handler) = (Shell::new(""), excerpt(MONITORING, "#!/bin/sh", "\nesac"));
     for (variables, logged) in [
-        ("ID_EVENT=lost ID_STATE=lost", "db is down\n"),
+        ("ID_EVENT=lost ID_STATE=lost", "db is lost\n"),
         ("ID_EVENT=lost ID_STATE=out_of_reach", "db is out of reach\n"),
         ("ID_EVENT=lost ID_STATE=revoked", ""),
         ("ID_EVENT=service ID_SERVICE=web ID_HEALTH=failing", "web on db is failing\n"),
@@ -179,7 +179,7 @@ fn event_handler_logs_crashes_and_services() {
 fn event_handler_logs_a_stopped_machine_only_if_it_stays_off() {
     let handler = excerpt(MONITORING, "#!/bin/sh", "\nesac");
     for (tags, exit_code, logged) in
-        [("role=db", 3, "db stays off\n"), ("role=db", 0, ""), ("a=b,intermittent=true", 3, "")]
+        [("role=db", 3, "db is missing\n"), ("role=db", 0, ""), ("a=b,intermittent=true", 3, "")]
     {
         let mocks = r#"logger() { echo "$2"; }; sleep() { :; }; trap wait EXIT"#;
         let variables = format!("ID_PEER=db ID_EVENT=left ID_STATE=left ID_PEER_TAGS={tags}");

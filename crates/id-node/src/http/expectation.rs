@@ -1,4 +1,4 @@
-//! Decides which gone peers are missed, for the page and the metrics. Sans-IO.
+//! Decides which gone peers are missing, for the page and the metrics. Sans-IO.
 
 use std::collections::HashSet;
 
@@ -7,7 +7,7 @@ use id_render::{Absence, GonePeer};
 
 use crate::{membership::View, roster::Roster};
 
-/// The state of a member without any known announcement.
+/// The state of a member without any known announcement, as the metrics name it.
 pub(super) const ABSENT: &str = "absent";
 
 /// The machines that a network expects to be up.
@@ -73,7 +73,7 @@ impl<'a> Expectation<'a> {
     }
 
     /// Returns whether the absence of `peer` is a fault.
-    pub(super) fn is_down(self, peer: &GonePeer) -> bool {
+    pub(super) fn is_fault(self, peer: &GonePeer) -> bool {
         let has_vanished = !matches!(self, Self::Public) && peer.is_missing();
         (has_vanished || self.is_permanent(peer)) && !peer.is_intermittent()
     }

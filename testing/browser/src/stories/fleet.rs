@@ -91,7 +91,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let invitation = fleet.cli("cellar", &["invite", "--name", "web-4", "--expires", "100m"])?;
     fleet.nodes[6].kill();
     let is_broken = format!(
-        "{N_ROWS} === 11 && {HEALTH}.replace(/\\s+/g, ' ') === '1 machine down: cache (lost). \
+        "{N_ROWS} === 11 && {HEALTH}.replace(/\\s+/g, ' ') === '1 machine missing: cache (lost). \
          3 services degraded: ○ redis 2/3 up, ✕ web 3/4 up, ◐ api 2/3 up.'"
     );
     browser.until("the first line names all trouble", &is_broken).await?;

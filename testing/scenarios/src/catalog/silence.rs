@@ -32,12 +32,12 @@ pub(super) fn means_health(world: &mut World) -> Result<Finding> {
     // The alerts in each step are all that are even pending, so no length of a reboot would page.
     world.stop(&[SERVER])?;
     let alerts = ["IdMemberMissing n02", "IdServiceDown ssh"];
-    expect(world, &alerts, "1 machine down: n02 (left). 1 service down: ○ ssh 0/1 up.")?;
+    expect(world, &alerts, "1 machine missing: n02 (left). 1 service down: ○ ssh 0/1 up.")?;
     lint_metrics(world)?;
     world.start(SERVER, &[])?;
     world.stop(&[HOME])?;
     let alerts = ["IdMemberMissing n03", "IdServiceDown web"];
-    expect(world, &alerts, "1 machine down: n03 (left). 1 service down: ○ web 0/1 up.")?;
+    expect(world, &alerts, "1 machine missing: n03 (left). 1 service down: ○ web 0/1 up.")?;
     world.start(HOME, &[])?;
     await_agreement(world, &MEMBERS)?;
     world.stop(&[HUB])?;
@@ -54,7 +54,7 @@ pub(super) fn means_health(world: &mut World) -> Result<Finding> {
     let advice = "If n03 is gone for good, id-cli revoke n03 on an operator removes it.";
     // The server still remembers its service.
     let alerts = ["IdMemberMissing n03", "IdServiceDown web"];
-    expect(world, &alerts, &format!("1 machine down: n03 (absent). {advice}"))?;
+    expect(world, &alerts, &format!("1 machine missing: n03 (gone). {advice}"))?;
     world.expect(HUB, &["revoke", "n03", "--yes"], 0)?;
     expect(world, &[], "All is well: 2 machines up, 1 service unchecked.")?;
 

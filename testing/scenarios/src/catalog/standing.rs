@@ -71,7 +71,7 @@ pub(super) fn obstacles(world: &mut World) -> Result<Finding> {
     let (code, said) = world.run_node(4, &["join", &second, "--no-start", "--name", "n04"])?;
     ensure!(code == Some(0) && said.ends_with("joined office as n04\n"), "by mDNS: {said}");
     until("the page lists the member that never ran", || {
-        Ok(world.get(1, "/peers?q=n04")?.contains(">absent<"))
+        Ok(world.get(1, "/peers?q=n04")?.contains(">gone<"))
     })?;
     world.start(4, &[])?;
     await_agreement(world, &[1, 3, 4])?;

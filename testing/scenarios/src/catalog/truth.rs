@@ -103,7 +103,7 @@ const CRASHED: Readings = Readings {
     members: "lost exit 0",
     diff: "-",
     watch: "- lost",
-    handler: "n03 is down",
+    handler: "n03 is lost",
     health: "unreachable unreachable",
     services: "unreachable, exit 0",
     dns: "NOERROR aa 0",
@@ -395,7 +395,7 @@ const SITUATIONS: &[Situation] = &[
         expected: Readings {
             table: "",
             json: "complete, 0 selected",
-            members: "offline exit 0",
+            members: "gone exit 0",
             watch: "- nobody names it",
             services: "exit 0",
             alerts: "IdMemberMissing",

@@ -122,7 +122,7 @@ finds_garage() {
 }
 eventually grep -q '^node id: ' /tmp/garage.out && eventually finds_garage; is "its user finds a member that is up" $?
 kill "$garage"
-eventually has_logged "garage stays off"; is "and reports a member that stays off" $?
+eventually has_logged "garage is missing"; is "and reports a member that stays off" $?
 systemctl stop id-node
 eventually has_logged "this machine's node has stopped"; is "and the end of the node" $?
 systemctl stop id-watch

@@ -271,11 +271,11 @@ impl Secrets {
         ))
     }
 
-    /// Describes the offline nodes that lack the newest secret, if it was ever changed.
-    pub(crate) fn offline_notice(&self) -> Option<String> {
+    /// Describes the gone nodes that lack the newest secret, if it was ever changed.
+    pub(crate) fn gone_notice(&self) -> Option<String> {
         self.keyring.as_ref().filter(|it| it.secrets.len() > 1)?;
         let names = self.names(|id, member| !member.is_live() && self.lacks(id, member))?;
-        Some(format!("offline, and will receive the new secret when they return: {names}"))
+        Some(format!("gone, and will receive the new secret when they return: {names}"))
     }
 
     /// Describes the nodes that still accept an older secret than the one in use, if any.

@@ -31,7 +31,7 @@ impl Operator {
         let (n, lacking) = (secrets.n_holders(), secrets.lacking());
         if lacking.is_empty() {
             messages::note(&format!("all {n} live nodes have the new secret"));
-            secrets.offline_notice().iter().for_each(|notice| messages::note(notice));
+            secrets.gone_notice().iter().for_each(|notice| messages::note(notice));
             return Ok(if before.is_some() { secrets.report_unfinished() } else { Exit::Ok });
         }
         messages::failure(&format!("{n} nodes have the new secret; {} lack it", lacking.len()));

@@ -159,7 +159,7 @@ impl<'a> Listing<'a> {
             let id = id.fmt_short();
             stderr::hint(&format!("run `id-cli revoke {id}`, or `id-cli members admit {id}`"));
         }
-        self.secrets.offline_notice().iter().for_each(|notice| stderr::note(notice));
+        self.secrets.gone_notice().iter().for_each(|notice| stderr::note(notice));
         let lacking = self.secrets.lacking_notice();
         if let Some(notice) = &lacking {
             stderr::failure(notice);
@@ -228,9 +228,12 @@ impl<'a> Listing<'a> {
             Some(_) => format!("by {by}, renewed {age} ago"),
             None => format!("{age} ago by {by}"),
         };
-        // The table shows the precise state, such as lost or left, where JSON reports `offline`.
-        let state = self.presence.state(id).filter(|_| info.node.state != "up");
-        row(&NodeInfo { state: state.unwrap_or(info.node.state), ..info.node }, role, time)
+        // Where JSON reports `offline`, the table shows the precise state if the node knows it.
+        let state = match info.node.state {
+            "up" => "up",
+            _ => self.presence.state(id).unwrap_or("gone"),
+        };
+        row(&NodeInfo { state, ..info.node }, role, time)
     }
 
     fn former(&self) -> Vec<NodeInfo<'a>> {

@@ -16,7 +16,7 @@ use crate::{
     stderr,
 };
 
-/// The node's gone peers, and whether it can tell that a member is down.
+/// The node's gone peers, and whether it can tell that a member is gone.
 #[derive(Debug)]
 pub(super) struct Presence {
     absence: Absence,

@@ -32,7 +32,7 @@ pub(super) fn to_text(secrets: &Secrets, lacking: &[(PublicKey, String)]) -> Str
     for (id, why) in lacking {
         text += &format!("{} lacks the newest: {why}\n", secrets.label(id));
     }
-    text.extend(secrets.offline_notice().map(|notice| notice + "\n"));
+    text.extend(secrets.gone_notice().map(|notice| notice + "\n"));
     text.extend(secrets.old_secret_notice().map(|notice| notice + "\n"));
     text.extend(secrets.unseen_notice().map(|notice| notice + "\n"));
     let how = if secrets.is_compromised() { "is being revoked" } else { "is shut out" };

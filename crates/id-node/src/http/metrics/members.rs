@@ -40,10 +40,11 @@ impl MemberMetrics {
 
     fn count(expectation: Expectation<'_>, gone: &[GonePeer]) -> Self {
         let permanent = gone.iter().filter(|it| expectation.is_permanent(it));
-        let (down, exempt): (Vec<_>, Vec<_>) = permanent.partition(|it| expectation.is_down(it));
+        let (missing, exempt): (Vec<_>, Vec<_>) =
+            permanent.partition(|it| expectation.is_fault(it));
         let metrics = Self::default();
-        metrics.missing_members.set(down.len() as i64);
-        let all = down.iter().map(|it| (it, 1)).chain(exempt.iter().map(|it| (it, 0)));
+        metrics.missing_members.set(missing.len() as i64);
+        let all = missing.iter().map(|it| (it, 1)).chain(exempt.iter().map(|it| (it, 0)));
         for (peer, value) in all.take(MAX_NAMED) {
             let name = match expectation {
                 Expectation::Roster(..) => expectation.vouched_name(&peer.node_id),

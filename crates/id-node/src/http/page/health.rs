@@ -6,15 +6,12 @@ use maud::{Markup, html};
 
 use super::{
     Context,
-    machine::{Kind, Machine},
+    machine::{GONE, Kind, Machine},
     query::View,
     rows,
     services::{Service, mark},
 };
-use crate::{
-    Standing, StandingState,
-    http::expectation::{ABSENT, Expectation},
-};
+use crate::{Standing, StandingState, http::expectation::Expectation};
 
 /// Machines and services that are named; the rest is counted. Origin: a line of 1,280 pixels.
 const N_NAMED: usize = 5;
@@ -31,7 +28,7 @@ pub(super) struct Trouble<'a> {
     hub_advice: Option<&'a str>,
     /// Whether the node lists no peer, and the DHT, which might name one, does not respond.
     lacks_dht: bool,
-    /// The machines that are missed or don't respond.
+    /// The machines that are missing or don't respond.
     machines: Vec<Machine<'a>>,
     /// The services with an instance that is not up, the worst first.
     services: Vec<&'a Service<'a>>,
@@ -43,7 +40,7 @@ impl<'a> Trouble<'a> {
     pub(super) fn of(cx: &Context<'a>) -> Self {
         let Context { document, extras, expectation, .. } = *cx;
         let gone = extras.absence.iter().flat_map(|it| &it.gone);
-        let gone = gone.filter(|it| expectation.is_down(it)).map(|it| Machine::gone(it, extras));
+        let gone = gone.filter(|it| expectation.is_fault(it)).map(|it| Machine::gone(it, extras));
         let is_expected = |peer: &&Peer| {
             let tag = |key: &str| extras.tags_of(peer)?.get(key).map(String::as_str);
             !matches!(expectation, Expectation::Public) && !is_intermittent(tag)
@@ -122,17 +119,17 @@ impl<'a> Trouble<'a> {
                 }
                 @if !machines.is_empty() {
                     p.unknown[*is_cut_off] {
-                        strong { (count(machines.len(), "machine")) " " (if *is_cut_off { OUT_OF_REACH } else { "down" }) ":" }
+                        strong { (count(machines.len(), "machine")) " " (if *is_cut_off { OUT_OF_REACH } else { "missing" }) ":" }
                         @for (i, machine) in machines.iter().take(N_NAMED).enumerate() {
                             @if i > 0 { "," } " "
-                            a #{ "down-" (i) } href=(rows::details_url(machine.node_id)) { bdi { (machine.label()) } }
+                            a #{ "missing-" (i) } href=(rows::details_url(machine.node_id)) { bdi { (machine.label()) } }
                             @if machine.kind != Kind::OutOfReach { " (" (machine.status) ")" }
                         }
                         (rest(machines.len())) ". "
-                        // `forget` leaves a member on the roster, where it counts as absent.
-                        @if let Some(absent) = machines.iter().find(|it| it.status == ABSENT) {
-                            "If " bdi { (absent.label()) } " is gone for good, "
-                            code { "id-cli revoke " (cx.argument(absent.node_id)) } " on an operator removes it. "
+                        // `forget` leaves a member on the roster, where it still counts as missing.
+                        @if let Some(member) = machines.iter().find(|it| it.status == GONE) {
+                            "If " bdi { (member.label()) } " is gone for good, "
+                            code { "id-cli revoke " (cx.argument(member.node_id)) } " on an operator removes it. "
                         }
                     }
                 }

@@ -5,6 +5,11 @@ use std::borrow::Cow;
 use id_proto::{PeerState, services::Offer};
 use id_render::{Extras, GonePeer, Peer, sanitize, text::short_id};
 
+use crate::http::expectation::ABSENT;
+
+/// The status of a member that is not up, if the node does not know whether it is lost or has left.
+pub(super) const GONE: &str = "gone";
+
 /// A peer's fields for a table row and for the search.
 #[derive(Debug)]
 pub(super) struct Machine<'a> {
@@ -66,7 +71,7 @@ impl<'a> Machine<'a> {
             node_id: &peer.node_id,
             name: name(peer.name.as_deref()),
             address: peer.shown_address(),
-            status: peer.presence().into(),
+            status: if peer.state == ABSENT { GONE.into() } else { peer.presence().into() },
             kind: match peer.is_missing() {
                 _ if peer.state == PeerState::OutOfReach.as_str() => Kind::OutOfReach,
                 true => Kind::Missing,

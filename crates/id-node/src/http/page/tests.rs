@@ -74,7 +74,7 @@ fn gone_table_comes_first_with_details() {
     let (document, extras) = (samples::complete(), samples::extras());
     let html = full(&Context { extras: &extras, ..context(&document) }).into_string();
     assert!(html.contains(">3 up, 1 gone<"), "{html}");
-    assert_eq!(health(&html), "1 machine down: cellar\u{fffd} (lost). ");
+    assert_eq!(health(&html), "1 machine missing: cellar\u{fffd} (lost). ");
     let gone = &html[html.find("<table id=\"gone\"").unwrap()..];
     let gone = &gone[..gone.find("<table id=\"present\"").unwrap()];
     for known in ["cellar\u{fffd}", "192.0.2.9", "lost", "1h00m", "0.1.0"] {
@@ -334,6 +334,13 @@ fn service_whose_last_host_has_left_is_down() {
     let html = part(&Context { extras: &extras, services, ..context(&document) }).into_string();
     assert_eq!(health(&html), "1 service down: ○ web 0/1 up. ");
     assert!(html.contains("<title>✕"), "{html}");
+}
+
+#[test]
+fn member_of_unknown_state_is_shown_as_gone() {
+    let (document, extras) = with_gone_host(crate::http::expectation::ABSENT);
+    let html = part(&Context { extras: &extras, ..context(&document) }).into_string();
+    assert!(html.contains(">gone</td>") && !html.contains("absent"), "{html}");
 }
 
 #[test]

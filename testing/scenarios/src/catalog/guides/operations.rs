@@ -32,7 +32,7 @@ pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
     let stream = cellar.start(&events, r#""event":"start""#)?;
     victim.kill();
     stream.hear(&[r#""event":"lost""#, r#""name":"garage""#])?;
-    cellar.eventually("cat syslog", &["garage is down"])?;
+    cellar.eventually("cat syslog", &["garage is lost"])?;
     for check in [expect, job] {
         cellar.expect(&check, 3, &["`garage` is missing"])?;
     }
