@@ -329,6 +329,7 @@ table! {
         value("FORMAT"), under(MONITORING), saved_by(SavedBy::ConfigSet);
 
     /// Log level; `all` includes the network stack. RUST_LOG takes precedence
+    /// In a private network, `warn` also logs each member that joins, leaves or is lost.
     "log-level" => log_level: Levels = LogLevel::default(),
         value("LEVEL"), under(MONITORING), reloads(), saved_by(SavedBy::ConfigSet);
 }
