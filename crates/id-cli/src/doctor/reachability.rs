@@ -68,7 +68,7 @@ pub(super) fn judge(facts: &Facts) -> Option<Finding> {
 /// Returns how to reach a member behind NAT, from the status lines of a node that uses hubs.
 pub(crate) fn hub_advice(channels: &BTreeMap<String, String>) -> Option<String> {
     const AT_PEER: &str = "a hub is up, so run `id-cli doctor` on that member: it must reach the hub's \
-                           TCP port, run release 0.1.3 or later, and have neither --relay nor --no-relay";
+                           TCP port, and have neither --relay nor --no-relay";
     let advice = channels.get(HUB_ADVICE_CHANNEL).cloned();
     advice.or_else(|| channels.contains_key(HUBS_CHANNEL).then(|| AT_PEER.to_owned()))
 }
