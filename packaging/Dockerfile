@@ -3,11 +3,8 @@
 #   docker build --file packaging/Dockerfile --build-arg ID_COMMIT="$(git rev-parse HEAD)" --tag id-node .
 #   docker run --name cellar --volume id-node:/var/lib/id-node --network host id-node --name cellar
 #
-# A node needs a UDP port on the host's address: --network host, or --publish 4433:4433/udp with
-# `--bind 0.0.0.0:4433 --advertise HOST`. The invitation to a private network comes as a file:
-#
-#   docker run … --volume /etc/id:/run/secrets:ro id-node \
-#     join --file /run/secrets/invitation
+# docs/guides/containers.md has the commands for a private network, and for a bridge network.
+# Use no syntax that needs BuildKit, which Debian 12's Docker does not use by default.
 
 FROM docker.io/library/rust:1.95-bookworm AS build
 WORKDIR /src
@@ -17,11 +14,10 @@ COPY testing testing
 COPY xtask xtask
 # The commit for --version and the agent string. The build context has no .git.
 ARG ID_COMMIT
-RUN --mount=type=cache,target=/usr/local/cargo/registry \
-    --mount=type=cache,target=/src/target \
-    CARGO_PROFILE_DIST_LTO=fat \
+RUN CARGO_PROFILE_DIST_LTO=fat \
     cargo build --profile dist --locked --package id-node --package id-cli --bins \
-    && install --strip --mode 755 -D --target-directory /out target/dist/id-node target/dist/id-cli
+    && install --strip --mode 755 -D --target-directory /out target/dist/id-node target/dist/id-cli \
+    && rm -rf target
 
 FROM docker.io/library/debian:bookworm-slim
 # Certificates are for relays; everything else is in the programs.

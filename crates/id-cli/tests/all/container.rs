@@ -84,6 +84,19 @@ fn image_copies_existing_files_and_no_secrets() {
 }
 
 #[test]
+fn image_needs_no_buildkit() {
+    for (word, rest) in instructions() {
+        let mut flags = rest.split_whitespace().take_while(|it| it.starts_with("--"));
+        let is_classic = match &*word {
+            "RUN" => flags.next().is_none(),
+            "COPY" => flags.all(|it| it.starts_with("--from=") || it.starts_with("--chown=")),
+            _ => true,
+        };
+        assert!(is_classic && !rest.contains("<<"), "{word} {rest}");
+    }
+}
+
+#[test]
 fn image_has_numeric_user_and_stop_signal() {
     let instructions = instructions();
     let user = *all(&instructions, "USER").last().unwrap();
