@@ -61,8 +61,8 @@ spec:
             - { name: data, mountPath: /var/lib/id-node }
             - { name: secret, mountPath: /run/secrets/id, readOnly: true }
       volumes:
-        # The identity stays with the machine.
+        # The identity stays with the machine. /var/lib/id-node there belongs to the systemd unit.
         - name: data
-          hostPath: { path: /var/lib/id-node, type: DirectoryOrCreate }
+          hostPath: { path: /var/lib/id-node-pod, type: DirectoryOrCreate }
         - name: secret
           secret: { secretName: id-node, defaultMode: 0440 }
