@@ -74,7 +74,7 @@ fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
     }
     let plan = Plan::new(command, &mut given);
     let pending = cli::enrolment::mark_pending(command, &given, plan.as_ref().err());
-    let plan = match plan {
+    let plan = match plan.map_err(cli::hints::with_hint) {
         Ok(plan) => plan,
         Err(error) => {
             logging::print_error(log_format, &error);
@@ -105,7 +105,7 @@ fn change_settings(change: &Change, given: &Given) -> ExitCode {
 }
 
 fn with_settings(given: &Given, work: impl FnOnce(&Settings) -> Result<()>) -> ExitCode {
-    let settings = match Settings::new(given) {
+    let settings = match Settings::new(given).map_err(cli::hints::with_hint) {
         Ok(settings) => settings,
         Err(error) => {
             // The settings failed to load, so use the log format from the flags or variables.

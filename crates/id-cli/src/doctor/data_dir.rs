@@ -22,11 +22,15 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         DataDir::Unusable(path, error) => Finding::fault(
             STEP,
             format!("{} is not writable: {error}", path.display()),
-            "make the node's user the directory's owner, or give another --data-dir",
+            "make the node's user the directory's owner with `chown -R`, or give another --data-dir",
         ),
         DataDir::Foreign(path) => Finding::skipped(
             STEP,
-            format!("{} belongs to another user: run this as the node's user", path.display()),
+            format!(
+                "{} belongs to another user: run this as the node's user, or give it to that user \
+                 with `chown -R`",
+                path.display()
+            ),
         ),
     }
 }

@@ -106,8 +106,10 @@ pub(crate) enum Key {
         path: PathBuf,
         mode: u32,
     },
-    /// It is invalid or unreadable.
+    /// It is invalid, or reading it has failed.
     Bad(String),
+    /// The directory belongs to this user, who may not read the key in it.
+    Unreadable(PathBuf),
     /// It belongs to another user.
     Foreign,
 }

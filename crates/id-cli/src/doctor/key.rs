@@ -29,6 +29,11 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             ),
             format!("run `chmod 600 {}`, and consider the key compromised", path.display()),
         ),
+        Key::Unreadable(path) => Finding::fault(
+            STEP,
+            format!("this user may not read {}, so the node doesn't start", path.display()),
+            "give the file to the data directory's owner with `chown`, and set its mode to 600",
+        ),
         Key::Bad(error) => Finding::fault(
             STEP,
             error.clone(),

@@ -213,6 +213,15 @@ fn loose_key_reports_mode_and_chmod() {
 }
 
 #[test]
+fn unreadable_key_advises_chown_and_keeps_identity() {
+    let facts = Facts { key: Key::Unreadable("/data/identity".into()), ..well() };
+    assert_blamed(&facts, Step::Key);
+    let findings = Diagnosis::of(&facts).findings;
+    let advice = findings.iter().find(|it| it.step == Step::Key).unwrap().advice.as_ref().unwrap();
+    assert!(advice.contains("chown") && !advice.contains("new identity"), "{advice}");
+}
+
+#[test]
 fn foreign_instance_is_a_fault() {
     let other = Instance::Node { pid: 7, topic: "cellar".to_owned(), tag: "cd".repeat(16) };
     let facts = Facts { instance: other, own: Own::OtherNetwork, ..well() };

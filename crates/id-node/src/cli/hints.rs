@@ -24,9 +24,7 @@ pub(crate) fn with_origin(error: Error, layers: &Layers) -> Error {
 
 fn hint(error: &Error) -> Option<String> {
     match error.downcast_ref() {
-        Some(DataDirError::Io { .. }) => {
-            return Some("use a --data-dir that this user can write to, or --ephemeral".to_owned());
-        }
+        Some(DataDirError::Io { why, .. }) => return Some(data_dir_advice(why.kind())),
         Some(DataDirError::NoLocks { .. }) => {
             return Some("use a --data-dir on a local disk, or --ephemeral".to_owned());
         }
@@ -45,6 +43,40 @@ fn hint(error: &Error) -> Option<String> {
         .any(|it| it.contains("can't bind") || it.contains("can't listen"));
     let advice = bind_advice(kind, flag.as_deref().unwrap_or("--bind"));
     advice.filter(|_| is_of_socket || kind != ErrorKind::PermissionDenied)
+}
+
+/// Returns the advice for an I/O error in the data directory. It omits `--ephemeral`, which would
+/// replace the node's identity.
+fn data_dir_advice(kind: ErrorKind) -> String {
+    const ELSEWHERE: &str = "use a --data-dir that this user can write to";
+    match user_id().filter(|_| kind == ErrorKind::PermissionDenied) {
+        Some(uid) => format!(
+            "the node runs as user {uid}: run it as the data directory's owner, change the owner \
+             with `chown -R {uid}`, or {ELSEWHERE}"
+        ),
+        None => ELSEWHERE.to_owned(),
+    }
+}
+
+/// Appends a hint to `error` if this user may not read a file that must stay private.
+pub(super) fn with_owner_hint(error: io::Error) -> Error {
+    match user_id().filter(|_| error.kind() == ErrorKind::PermissionDenied) {
+        Some(uid) => anyhow!(
+            "{error}; the node runs as user {uid}: change the file's owner with `chown {uid}`, and \
+             let that user enter its directory"
+        ),
+        None => error.into(),
+    }
+}
+
+#[cfg(unix)]
+fn user_id() -> Option<u32> {
+    Some(nix::unistd::geteuid().as_raw())
+}
+
+#[cfg(not(unix))]
+fn user_id() -> Option<u32> {
+    None
 }
 
 /// Returns the advice for a bind error. `flag` is the one that set the address.
@@ -89,5 +121,20 @@ mod tests {
         assert!(hint(&remote).unwrap().contains("local disk"));
         let in_use: Error = DataDirError::InUse("/var".into()).into();
         assert_eq!(hint(&in_use), None, "the error contains its own hint");
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn only_permission_errors_name_user_and_chown() {
+        let uid = user_id().unwrap();
+        for kind in [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem] {
+            let dir = DataDirError::Io { path: "/var".into(), why: kind.into() };
+            for error in [with_hint(dir.into()), with_owner_hint(kind.into())] {
+                let text = error.to_string();
+                let has_advice = text.contains(&format!("user {uid}:")) && text.contains("`chown ");
+                assert_eq!(has_advice, kind == ErrorKind::PermissionDenied, "{text}");
+                assert!(!text.contains("--ephemeral"), "{text}");
+            }
+        }
     }
 }

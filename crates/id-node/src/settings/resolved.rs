@@ -26,7 +26,7 @@ use super::{
 use crate::{
     AccessList, AnnounceAddrs, DhtBootstrap,
     config::parse_dns_names,
-    data_dir::{last_network, pending_enrolment},
+    data_dir::{DataDirError, last_network, pending_enrolment},
     endpoint::Relay,
     http_address::{HostNames, Listen},
     membership::MembershipConfig,
@@ -61,7 +61,12 @@ pub struct Settings {
 impl Settings {
     pub fn new(given: &Given) -> Result<Self> {
         let layers = read_layers(given)?;
-        let network = select_network(&layers).map_err(|error| layers.blame(&error))?;
+        // `blame` would erase the type, by which an error of the data directory gets its hint.
+        let blame = |error: anyhow::Error| match error.is::<DataDirError>() {
+            true => error,
+            false => layers.blame(&error),
+        };
+        let network = select_network(&layers).map_err(blame)?;
         let settings = Self::in_network(layers, network)?;
         settings.check_bootstrap()?;
         Ok(settings)

@@ -118,10 +118,11 @@ pub(super) fn key(settings: &Settings) -> Key {
         Ok(Some(key)) => Key::Good(key.public()),
         Ok(None) => Key::Missing,
         Err(DataDirError::LooseMode { path, mode }) => Key::Loose { path, mode },
-        Err(DataDirError::Io { why, .. })
-            if why.kind() == io::ErrorKind::PermissionDenied && is_owned_by_other_user(dir) =>
-        {
-            Key::Foreign
+        Err(DataDirError::Io { path, why }) if why.kind() == io::ErrorKind::PermissionDenied => {
+            match is_owned_by_other_user(dir) {
+                true => Key::Foreign,
+                false => Key::Unreadable(path),
+            }
         }
         Err(error) => Key::Bad(error.to_string()),
     }

@@ -13,7 +13,7 @@ use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
     Node,
-    cli::logging::note,
+    cli::{hints::with_owner_hint, logging::note},
     settings::{Enrolment, Given, Join},
     text,
 };
@@ -52,7 +52,8 @@ pub(super) fn read(join: &Join) -> Result<Invitation> {
                     return Ok(Invitation::Absent(format!("{source}: {error}")));
                 }
                 opened => {
-                    (opened.map_err(Into::into).and_then(decode).context(source.clone())?, source)
+                    let text = opened.map_err(with_owner_hint).and_then(decode);
+                    (text.context(source.clone())?, source)
                 }
             }
         }
