@@ -20,7 +20,7 @@ mod status;
 mod ticket;
 pub(crate) mod watch;
 
-use std::future::Future;
+use std::{future::Future, net::SocketAddr};
 
 use anyhow::Result;
 use id_client::{AskError, FailKind, id_proto::iroh_base::EndpointAddr};
@@ -93,7 +93,7 @@ where
         }
     }
     Err(match first_failure {
-        Some((node, error)) => not_reached(&node.id.to_string(), error.kind, &error.message).into(),
+        Some((node, error)) => not_reached_at(node, &error).into(),
         None => CliError::usage("the ticket names no peer").into(),
     })
 }
@@ -106,6 +106,25 @@ fn not_reached(node_id: &str, kind: FailKind, message: &str) -> CliError {
         Some(hint) => stop.with_hint(hint),
         None => stop,
     }
+}
+
+/// Like [`not_reached`], but chooses the hint by the node's addresses too.
+fn not_reached_at(node: &EndpointAddr, error: &AskError) -> CliError {
+    let stop = not_reached(&node.id.to_string(), error.kind, &error.message);
+    loopback_hint(error.kind.as_str(), node.ip_addrs().copied())
+        .into_iter()
+        .fold(stop, CliError::with_hint)
+}
+
+/// Returns the hint for a timeout if all `dialled` addresses are loopback, where a firewall is
+/// unlikely. A container with its own network records such addresses in its data directory.
+fn loopback_hint(error: &str, dialled: impl Iterator<Item = SocketAddr>) -> Option<&'static str> {
+    let mut dialled = dialled.peekable();
+    let is_local = dialled.peek().is_some() && dialled.all(|it| it.ip().is_loopback());
+    (is_local && error == FailKind::Timeout.as_str()).then_some(
+        "check that the node runs at that loopback address and does not hang; if it is in a \
+         container, run this there with `docker exec`",
+    )
 }
 
 /// Returns the hint for an [`id_client::FailKind`] name.
@@ -137,6 +156,19 @@ mod tests {
     fn hints_match_existing_error_kinds() {
         let hints = FailKind::ALL.iter().filter_map(|kind| hint(kind.as_str()));
         assert_eq!(hints.count(), 12);
+    }
+
+    #[test]
+    fn only_timeout_on_loopback_suggests_docker_exec() {
+        let suggests = |kind, addrs: &[&str]| {
+            let addrs = addrs.iter().map(|it| it.parse().unwrap());
+            let node = addrs.fold(crate::local_node::tests::addr(1), EndpointAddr::with_ip_addr);
+            not_reached_at(&node, &AskError::new(kind, "")).hint.unwrap().contains("docker exec")
+        };
+        assert!(suggests(FailKind::Timeout, &["127.0.0.1:4433", "[::1]:4433"]));
+        assert!(!suggests(FailKind::Timeout, &["127.0.0.1:4433", "192.0.2.1:4433"]));
+        assert!(!suggests(FailKind::Timeout, &[]));
+        assert!(!suggests(FailKind::Refused, &["127.0.0.1:4433"]));
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(crate) use self::members::{Secrets, only};
 use crate::{
     cli::{NodeArg, SecretStepArgs},
     clock::unix_now,
-    commands::{hint, node_state, not_reached},
+    commands::{node_state, not_reached_at},
     context::CommandContext,
     exit::CliError,
     local_node::LocalNode,
@@ -195,10 +195,7 @@ impl Operator {
             FailKind::Unsupported => CliError::usage("this machine's node runs an earlier release")
                 .with_hint("restart it"),
             FailKind::Protocol | FailKind::NotOperator => CliError::failure(&error.message),
-            kind => {
-                let stop = not_reached(&self.node.id.to_string(), kind, &error.message);
-                hint(kind.as_str()).into_iter().fold(stop, CliError::with_hint)
-            }
+            _ => not_reached_at(&self.node, error),
         }
     }
 

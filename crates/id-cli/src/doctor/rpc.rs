@@ -25,7 +25,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         Own::Fails { kind, message } => Finding::fault(
             STEP,
             format!("the node runs, but doesn't respond: {kind} ({message})"),
-            "check its log; if it hangs, restart it and report the log",
+            "check its log; if it hangs, restart it and report the log; if it runs in a container, \
+             run this there with `docker exec`",
         ),
     }
 }

@@ -8,7 +8,7 @@ use id_node::settings::{LanOnly, running};
 
 use super::{Outcome, Silence};
 use crate::{
-    commands::{hint, node_state::incomplete},
+    commands::{hint, loopback_hint, node_state::incomplete},
     exit::Exit,
     filter::PeerFilter,
     known::{is_called, namesake},
@@ -321,7 +321,8 @@ fn report_no_source(Outcome { document, verdict, silence, .. }: &Outcome) {
             let (error, why) = (peer.error.unwrap_or("?"), peer.error_message.as_deref());
             let id = short_id(&peer.node_id);
             stderr::failure(&format!("no node responded; {id}: {error} ({})", why.unwrap_or("?")));
-            hint(error).into_iter().for_each(stderr::hint);
+            let dialled = peer.dialled.iter().filter_map(|it| it.addr.parse().ok());
+            loopback_hint(error, dialled).or(hint(error)).into_iter().for_each(stderr::hint);
         }
         None => {
             let time = short_duration(document.crawl.duration_ms / 1000);
