@@ -113,6 +113,18 @@ async fn fifty_parallel_invitations_and_listings_succeed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn invite_lists_its_addresses_on_stderr() {
+    let cellar = Cellar::start().await;
+    let ended = cellar.succeeds("invite --via hub.example:4433");
+    let invitation: RosterInvitation = ended.out.trim().parse().unwrap();
+    let own = invitation.peers[0].ip_addrs().next().unwrap();
+    let expected = format!("addresses: hub.example:4433, {own}");
+    assert_eq!(ended.err.lines().last(), Some(&*expected));
+    assert_eq!(ended.out.lines().count(), 1);
+    cellar.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failed_invitation_reserves_no_name() {
     let cellar = Cellar::start().await;
     let mut full_disk = cellar.command("invite --name attic");

@@ -1,6 +1,11 @@
 //! `invite`: authorizes an invitation, and prints it.
 
-use std::io::{Write, stdout};
+mod bridge;
+
+use std::{
+    collections::BTreeSet,
+    io::{Write, stdout},
+};
 
 use anyhow::{Context, Result};
 use id_client::id_proto::{
@@ -11,6 +16,7 @@ use id_client::id_proto::{
 };
 use id_node::endpoint::MAX_RELAYS;
 
+use self::bridge::BridgeNetwork;
 use crate::{
     cli::InviteArgs,
     clock::unix_now,
@@ -61,7 +67,46 @@ pub(super) async fn run(operator: &mut Operator, args: &InviteArgs) -> Result<Ex
     stderr::note(&format!(
         "admits {admits} within {time}; keep it secret, and pass it to `id-node join`"
     ));
+    report_addresses(&text);
     Ok(if replaced == Exit::Ok { secrets.report_unfinished() } else { replaced })
+}
+
+/// Prints the addresses in the invitation `text`, and warns if only containers can reach them.
+fn report_addresses(text: &str) {
+    let Ok((RosterInvitation { peers, .. }, hosts)) = RosterInvitation::parse_with_hosts(text)
+    else {
+        return;
+    };
+    stderr::note(&format!("addresses: {}", addresses(&peers, &hosts).join(", ")));
+    if BridgeNetwork::detect().is_some_and(|bridge| is_confined(&peers, &hosts, bridge)) {
+        stderr::warning(
+            "the invitation has only addresses of this container's bridge network, so no other \
+             machine can join with it",
+        );
+        stderr::hint(
+            "publish the node's port, and start the node with `--advertise HOST`, or add `--via \
+             HOST:PORT` here; HOST is the address of the container's host",
+        );
+    }
+}
+
+/// Returns each host, socket address and relay once. A relay's URL may contain credentials, so only
+/// its host is shown.
+fn addresses(peers: &[EndpointAddr], hosts: &[HostPort]) -> Vec<String> {
+    let direct = peers.iter().flat_map(EndpointAddr::ip_addrs).map(ToString::to_string);
+    let relays = peers.iter().flat_map(EndpointAddr::relay_urls);
+    let relays = relays.filter_map(|url| Some(format!("relay {}", url.host_str()?)));
+    let all = hosts.iter().map(ToString::to_string).chain(direct).chain(relays);
+    let mut seen = BTreeSet::new();
+    all.filter(|it| seen.insert(it.clone())).collect()
+}
+
+/// Returns whether the invitation offers no way into the network from outside `bridge`.
+fn is_confined(peers: &[EndpointAddr], hosts: &[HostPort], bridge: BridgeNetwork) -> bool {
+    let is_inside = |peer: &EndpointAddr| {
+        peer.relay_urls().next().is_none() && peer.ip_addrs().all(|it| bridge.confines(it.ip()))
+    };
+    hosts.is_empty() && peers.iter().all(is_inside)
 }
 
 /// Formats the invitation with as many peers and hosts as fit, and at least `n_required` hosts.
@@ -109,5 +154,40 @@ fn in_days(time: std::time::Duration) -> String {
         (1, 0) => "1 day".to_owned(),
         (days @ 2.., 0) | (days @ 30.., _) => format!("{days} days"),
         _ => humantime::format_duration(time).to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn peer(addrs: &[&str]) -> EndpointAddr {
+        addrs.iter().fold(crate::local_node::tests::addr(1), |peer, addr| match addr.parse() {
+            Ok(addr) => peer.with_ip_addr(addr),
+            Err(_) => peer.with_relay_url(addr.parse().unwrap()),
+        })
+    }
+
+    #[test]
+    fn addresses_are_listed_once_without_credentials() {
+        let relay = "https://ash:hunter2@relay.example/?token=hunter2";
+        let peers = [peer(&["192.0.2.1:4433", relay]), peer(&["192.0.2.2:4433", relay])];
+        let hosts = ["hub.example:4433", "192.0.2.2:4433"].map(|it| it.parse().unwrap());
+        assert_eq!(
+            addresses(&peers, &hosts),
+            ["hub.example:4433", "192.0.2.2:4433", "192.0.2.1:4433", "relay relay.example"]
+        );
+    }
+
+    #[test]
+    fn any_outside_address_prevents_the_warning() {
+        let bridge = BridgeNetwork::around([172, 17, 0, 2].into()).unwrap();
+        let (own, sibling) = ("172.17.0.2:4433", "172.17.0.3:4433");
+        assert!(is_confined(&[peer(&[own]), peer(&[sibling])], &[], bridge));
+        assert!(!is_confined(&[peer(&[own])], &["hub.example:4433".parse().unwrap()], bridge));
+        for outside in ["192.168.1.20:4433", "172.20.1.20:4433", "https://relay.example"] {
+            assert!(!is_confined(&[peer(&[own, outside])], &[], bridge), "{outside}");
+            assert!(!is_confined(&[peer(&[own]), peer(&[outside])], &[], bridge), "{outside}");
+        }
     }
 }
