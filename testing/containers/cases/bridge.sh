@@ -19,7 +19,15 @@ grep ^idticket output >invitation
 exits 0 on stranger id-node join --file invitation --no-start
 exits 0 docker rm --force inner
 
-step "neither does it warn on the host's network, or outside a container"
+step "neither does it warn on loopback, as in the tutorial"
+exits 0 docker run --detach --name inner id-node init office --bind 127.0.0.1:4433
+await_node inner
+exits 0 docker exec inner id-cli invite
+says "addresses: 127.0.0.1:4433"
+omits warning
+exits 0 docker rm --force inner
+
+step "nor with an address of the LAN, on the host's network or outside a container"
 exits 0 docker run --detach --name outer --network host id-node init office --listen-port 4433
 await_node outer
 exits 0 docker exec outer id-cli invite

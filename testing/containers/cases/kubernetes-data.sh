@@ -4,7 +4,7 @@
 load_image
 found_network
 unit_dir=/var/lib/$(sed -n 's/^StateDirectory=//p' "$ROOT/packaging/systemd/id-node.service")
-move() { exits 0 documented 'test -L'; }
+move() { exits 0 documented 'test "'; }
 
 step "a node runs in the unit's directory, laid out as for a dynamic user"
 unit_user=61234
@@ -21,7 +21,8 @@ invite_pods
 move
 play
 equals "owner of $unit_dir" "$(stat --dereference --format %u "$unit_dir")" $unit_user
-[ "$(node_id "$POD")" != "$unit_id" ] || fail "the pod has the identity of the unit"
+pod_id=$(node_id "$POD")
+[[ -n $pod_id && -n $unit_id && $pod_id != "$unit_id" ]] || fail "the pod is '$pod_id', and the unit '$unit_id'"
 exits 0 on server "${as_unit[@]}" id-node config set tag.role=db --data-dir "$unit_dir"
 await prints '^unit ' docker exec "$POD" id-cli peers
 exits 0 podman kube down pod.yaml

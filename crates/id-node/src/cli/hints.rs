@@ -51,8 +51,8 @@ fn data_dir_advice(kind: ErrorKind) -> String {
     const ELSEWHERE: &str = "use a --data-dir that this user can write to";
     match user_id().filter(|_| kind == ErrorKind::PermissionDenied) {
         Some(uid) => format!(
-            "the node runs as user {uid}: run it as the data directory's owner, change the owner \
-             with `chown -R {uid}`, or {ELSEWHERE}"
+            "this process runs as user {uid}: run it as the data directory's owner, or {ELSEWHERE}; \
+             if the directory exists and no service uses it, take it over with `chown -R {uid}`"
         ),
         None => ELSEWHERE.to_owned(),
     }
@@ -62,8 +62,8 @@ fn data_dir_advice(kind: ErrorKind) -> String {
 pub(super) fn with_owner_hint(error: io::Error) -> Error {
     match user_id().filter(|_| error.kind() == ErrorKind::PermissionDenied) {
         Some(uid) => anyhow!(
-            "{error}; the node runs as user {uid}: change the file's owner with `chown {uid}`, and \
-             let that user enter its directory"
+            "{error}; this process runs as user {uid}: change the file's owner with `chown {uid}`, \
+             and let that user enter its directory"
         ),
         None => error.into(),
     }

@@ -101,12 +101,14 @@ fn addresses(peers: &[EndpointAddr], hosts: &[HostPort]) -> Vec<String> {
     all.filter(|it| seen.insert(it.clone())).collect()
 }
 
-/// Returns whether the invitation offers no way into the network from outside `bridge`.
+/// Returns whether the invitation offers no way into the network from outside `bridge`. One with
+/// only loopback addresses does not count: those nodes are meant for one machine.
 fn is_confined(peers: &[EndpointAddr], hosts: &[HostPort], bridge: BridgeNetwork) -> bool {
     let is_inside = |peer: &EndpointAddr| {
         peer.relay_urls().next().is_none() && peer.ip_addrs().all(|it| bridge.confines(it.ip()))
     };
-    hosts.is_empty() && peers.iter().all(is_inside)
+    let is_loopback = peers.iter().flat_map(EndpointAddr::ip_addrs).all(|it| it.ip().is_loopback());
+    hosts.is_empty() && !is_loopback && peers.iter().all(is_inside)
 }
 
 /// Formats the invitation with as many peers and hosts as fit, and at least `n_required` hosts.
@@ -177,6 +179,13 @@ mod tests {
             addresses(&peers, &hosts),
             ["hub.example:4433", "192.0.2.2:4433", "192.0.2.1:4433", "relay relay.example"]
         );
+    }
+
+    #[test]
+    fn network_on_loopback_gets_no_warning() {
+        let bridge = BridgeNetwork::around([172, 17, 0, 2].into()).unwrap();
+        assert!(!is_confined(&[peer(&["127.0.0.1:4433"])], &[], bridge));
+        assert!(is_confined(&[peer(&["127.0.0.1:4433", "172.17.0.2:4433"])], &[], bridge));
     }
 
     #[test]
