@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use id_harness::poll;
 use id_testbed::usage::Usage;
 use serde::{Deserialize, Serialize};
@@ -127,6 +127,9 @@ impl Trial {
         let fleet = Fleet::found(self.kind, &self.programs, &self.scratch)?;
         let mut run = Run { fleet, slowdown: self.case.slowdown(), outcome: Outcome::new() };
         run.play(self.case, self.kind)?;
+        if self.case == Case::Wide100 {
+            ensure!(received(wide_area::DEVICE)? > 0.0, "the members have bypassed the delay");
+        }
         let has_restarted = run.outcome.contains_key(&Figure::Restart);
         let figure = if has_restarted { Figure::RestartEvents } else { Figure::FalseEvents };
         run.record(figure, run.fleet.n_false_events()? as f64);
@@ -316,10 +319,12 @@ impl<'a> Run<'a> {
 
 /// Returns the traffic so far.
 fn megabytes() -> Result<f64> {
+    Ok((received("lo")? + received(wide_area::DEVICE)?) / 1e6)
+}
+
+/// Returns the bytes that an interface has received; 0 if it does not exist.
+fn received(interface: &str) -> Result<f64> {
     let devices = fs::read_to_string("/proc/net/dev")?;
-    let received = |device: &str| -> Option<f64> {
-        devices.split_once(&format!("{device}:"))?.1.split_whitespace().next()?.parse().ok()
-    };
-    let local = received("lo").context("no loopback interface")?;
-    Ok((local + received(wide_area::DEVICE).unwrap_or_default()) / 1e6)
+    let Some((_, counters)) = devices.split_once(&format!("{interface}:")) else { return Ok(0.0) };
+    Ok(counters.split_whitespace().next().context("an interface has no counters")?.parse()?)
 }
