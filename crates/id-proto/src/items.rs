@@ -29,7 +29,7 @@ impl Items {
             if rest.is_empty() {
                 return None;
             }
-            let item = postcard::take_from_bytes::<&Bytes>(rest);
+            let item = crate::portable::take_from_bytes::<&Bytes>(rest);
             rest = item.as_ref().map_or(&[], |(_, rest)| rest);
             Some(item.map(|(item, _)| &**item).map_err(DecodeError::Malformed))
         })

@@ -34,6 +34,7 @@ mod network;
 #[cfg(feature = "service")]
 mod paths;
 mod peer;
+mod portable;
 mod query;
 #[cfg(feature = "service")]
 mod reconcile;

@@ -453,7 +453,7 @@ pub(crate) fn decode_exactly<'a, T: Deserialize<'a>>(
     if bytes.len() > max {
         return Err(DecodeError::TooLong { len: bytes.len(), max });
     }
-    let (wire, rest) = postcard::take_from_bytes(bytes).map_err(DecodeError::Malformed)?;
+    let (wire, rest) = crate::portable::take_from_bytes(bytes).map_err(DecodeError::Malformed)?;
     match rest.len() {
         0 => Ok(wire),
         len => Err(DecodeError::TrailingBytes { len }),

@@ -602,6 +602,17 @@ fn signature_covers_non_canonical_varints() {
     assert!(read.verify().is_err());
 }
 
+/// Otherwise 32-bit nodes would reject a statement that the others accept and forward.
+#[test]
+fn signed_length_may_be_padded_to_ten_bytes() {
+    let canonical = postcard::to_stdvec(&body()).unwrap();
+    let (before, after) = canonical.split_at(1 + 32 + 1);
+    for n_bytes in 1..=10 {
+        let padded = [before, &varint_of(after[0].into(), n_bytes), &after[1..]].concat();
+        assert!(verifies::<PeerAnnouncement>(&sign(PeerAnnouncement::DOMAIN, &padded)));
+    }
+}
+
 /// Padding the envelope must not yield a second message for one statement.
 #[test]
 fn gossip_envelope_must_be_canonical() {
