@@ -3,9 +3,9 @@
 //! This finds faults of word size and of the C library. The emulator keeps this machine's memory
 //! order, and lacks the socket options that mDNS needs.
 
-use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use id_testbed::project::{Binaries, Project, in_dir, pass};
 
 /// A kind of ARM Linux.
@@ -55,10 +55,8 @@ impl Arm {
     /// Runs `programs` in networks with native nodes, and then among themselves.
     pub(crate) fn check_programs(&self, project: &Project, programs: &Binaries) -> Result<()> {
         let native = project.built_binaries()?;
-        let runs = MIXES.map(|it| (it, &SCENARIOS[..1], &["emulated", "native"][..]));
-        for (pattern, scenarios, expected) in
-            runs.into_iter().chain([("*", &SCENARIOS[..], &["emulated"][..])])
-        {
+        let mixed = MIXES.map(|it| (it, &SCENARIOS[..1]));
+        for (pattern, scenarios) in mixed.into_iter().chain([("*", &SCENARIOS[..])]) {
             println!("{} runs {pattern}", self.emulator);
             let dir = tempfile::tempdir()?;
             self.write_launcher(dir.path(), pattern, &programs.node, &native.node)?;
@@ -67,15 +65,12 @@ impl Arm {
             let mut lab = in_dir(xtask, &project.root);
             lab.args(["lab", "run", "--no-build", "--no-speed-bounds"]).args(scenarios);
             pass(lab.arg("--programs").arg(dir.path()))?;
-            let starts = fs::read_to_string(dir.path().join("id-node.starts"))?;
-            let kinds = Vec::from_iter(BTreeSet::from_iter(starts.lines()));
-            ensure!(kinds == expected, "expected {expected:?} nodes, but found {kinds:?}");
         }
         Ok(())
     }
 
     /// Writes a script that starts `foreign` if its command line matches `pattern`, and otherwise
-    /// `native`. It appends its choice to the file `NAME.starts` beside it.
+    /// `native`.
     fn write_launcher(
         &self,
         dir: &Path,
@@ -89,8 +84,8 @@ impl Arm {
         let script = format!(
             r#"#!/bin/sh
 case "{name} $*" in
-{pattern}) echo emulated >>"$0.starts"; exec {runner} '{foreign}' "$@" ;;
-*) echo native >>"$0.starts"; exec '{native}' "$@" ;;
+{pattern}) exec {runner} '{foreign}' "$@" ;;
+*) exec '{native}' "$@" ;;
 esac
 "#
         );
@@ -108,5 +103,33 @@ esac
 
     fn runner(&self) -> String {
         format!("{} -L /usr/{}", self.emulator, self.toolchain)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use id_testbed::{between, project::capture};
+
+    use super::*;
+
+    #[test]
+    fn each_mix_runs_the_tutorial_with_both_kinds_of_node() {
+        let (arm, dir) = (Arm { emulator: "echo", ..ARMV7 }, tempfile::tempdir().unwrap());
+        let tutorial = include_str!("../../docs/guides/tutorial.md");
+        let starts =
+            Vec::from_iter(tutorial.lines().filter_map(|it| between(it, "$ id-node --", " >")));
+        let native = dir.path().join("native/id-node");
+        fs::create_dir(dir.path().join("native")).unwrap();
+        std::os::unix::fs::symlink("/bin/sh", &native).unwrap();
+        for pattern in MIXES {
+            arm.write_launcher(dir.path(), pattern, Path::new("foreign"), &native).unwrap();
+            let is_emulated = |args: &&&str| {
+                let mut sh = Command::new("sh");
+                sh.arg(dir.path().join("id-node")).args(["-c", "true", args]);
+                capture(&mut sh).unwrap().contains("foreign")
+            };
+            let n_emulated = starts.iter().filter(is_emulated).count();
+            assert!((1..starts.len()).contains(&n_emulated), "{pattern}: {starts:?}");
+        }
     }
 }
