@@ -54,7 +54,8 @@ impl GossipMessage {
     /// The rest of the statement is not decoded, the signature is not verified, and the id may not
     /// be a valid key.
     pub fn claimed_author(bytes: &[u8]) -> Option<[u8; 32]> {
-        claimed_author(postcard::from_bytes::<wire::Gossip<'_>>(bytes).ok()?.signed())
+        let (envelope, _) = crate::portable::take_from_bytes::<wire::Gossip<'_>>(bytes).ok()?;
+        claimed_author(envelope.signed())
     }
 
     /// Encodes an `Announce` message.

@@ -629,6 +629,9 @@ fn gossip_envelope_must_be_canonical() {
         for (of_variant, of_len) in (1..=5).flat_map(|v| (n_len..=10).map(move |l| (v, l))) {
             let around = [varint_of(variant, of_variant), varint_of(len, of_len)].concat();
             let encoded = [&around, &message[1 + n_len..]].concat();
+            // Nodes ration by the author before they decode, so all must see the same one.
+            let author = GossipMessage::claimed_author(&encoded);
+            assert_eq!(author, GossipMessage::claimed_author(&message));
             if encoded == message {
                 assert!(GossipMessage::decode(&encoded).is_ok());
             } else {

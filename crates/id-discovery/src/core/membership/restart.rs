@@ -48,8 +48,9 @@ impl Membership {
     /// this node's has few, the network is running and only this node has restarted. It then joins
     /// without delay.
     pub(super) fn on_neighbour_table(&mut self, n_entries: usize, now: Duration) {
-        let is_running =
-            |it: &mut Restart| 2 * n_entries > it.n_peers && 8 * self.table.len() <= it.n_peers;
+        let is_running = |it: &mut Restart| {
+            n_entries.saturating_mul(2) > it.n_peers && 8 * self.table.len() <= it.n_peers
+        };
         if self.restart.take_if(is_running).is_some() {
             self.announcer.stop_waiting(now);
             self.liveness.on_change();
