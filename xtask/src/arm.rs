@@ -1,4 +1,4 @@
-//! Runs the programs for Linux on ARM under qemu-user, beside those of this machine.
+//! Runs the programs for Linux on ARM under qemu-user, beside native programs.
 //!
 //! This finds faults of word size and of the C library. The emulator keeps this machine's memory
 //! order, and lacks the socket options that mDNS needs.

@@ -108,7 +108,7 @@ pub(crate) enum Key {
     },
     /// It is invalid, or reading it has failed.
     Bad(String),
-    /// The directory belongs to this user, who may not read the key in it.
+    /// This user owns the directory, but may not read the key in it.
     Unreadable(PathBuf),
     /// It belongs to another user.
     Foreign,

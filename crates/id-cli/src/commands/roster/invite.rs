@@ -102,7 +102,7 @@ fn addresses(peers: &[EndpointAddr], hosts: &[HostPort]) -> Vec<String> {
 }
 
 /// Returns whether the invitation offers no way into the network from outside `bridge`. One with
-/// only loopback addresses does not count: those nodes are meant for one machine.
+/// only loopback addresses does not count: its network is meant for one machine.
 fn is_confined(peers: &[EndpointAddr], hosts: &[HostPort], bridge: BridgeNetwork) -> bool {
     let is_inside = |peer: &EndpointAddr| {
         peer.relay_urls().next().is_none() && peer.ip_addrs().all(|it| bridge.confines(it.ip()))

@@ -27,7 +27,7 @@ const SERF_KEYS: [&str; 2] = ["b25seSBhIGJlbmNobWFyaw==", "YW5vdGhlciBvbmUgaGVyZ
 /// The file of the reusable invitation.
 const REUSABLE: &str = "invitation";
 
-/// The ports on which members talk to each other. Those of their local servers follow.
+/// The ports on which members talk to each other. The ports of their local servers follow.
 pub(super) const PEER_PORTS: Range<usize> = 20_000..25_000;
 
 /// A way in which a script lists the members. Serf has no crawl, and returns its agent's list.
