@@ -1,6 +1,7 @@
 //! State shared by commands: for a single command, or for all lines of a REPL session.
 
 use std::{
+    net::SocketAddr,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -53,7 +54,16 @@ struct BoundEndpoint {
     #[cfg(feature = "dht")]
     dht: Option<id_node::checkup::IdLookup>,
     /// The cache key, if later commands may reuse the endpoint.
-    kept: Option<(Relays, Option<SecretKey>)>,
+    kept: Option<Spec>,
+}
+
+/// The properties in which the endpoints of commands differ.
+#[derive(Debug)]
+struct Spec {
+    relay: Relays,
+    key: Option<SecretKey>,
+    /// The only address to listen on.
+    bind: Option<SocketAddr>,
 }
 
 impl CommandContext {
@@ -109,11 +119,27 @@ impl CommandContext {
     /// Returns a client endpoint, reusing a cached one with the same relays and key. Without `key`,
     /// it has a random one. The caller must not close it.
     pub(crate) async fn endpoint(&self, relay: Relays, key: Option<SecretKey>) -> Result<Endpoint> {
-        let is_like = |bound: &&BoundEndpoint| match &bound.kept {
-            Some((its_relay, its_key)) => {
-                its_relay.is_like(&relay) && bytes(its_key.as_ref()) == bytes(key.as_ref())
-            }
-            None => false,
+        self.cached(Spec { relay, key, bind: None }).await
+    }
+
+    /// Like [`Self::endpoint`], for requests that this machine's node at `addr` serves only to
+    /// local programs.
+    ///
+    /// The node accepts loopback and its own bound address as their source. The endpoint therefore
+    /// has no other address: iroh would move it to any address of the machine, and start later
+    /// connections there.
+    pub(crate) async fn endpoint_beside(&self, mut addr: SocketAddr) -> Result<Endpoint> {
+        addr.set_port(0);
+        self.cached(Spec { relay: Relays::NONE, key: None, bind: Some(addr) }).await
+    }
+
+    async fn cached(&self, spec: Spec) -> Result<Endpoint> {
+        let is_like = |bound: &&BoundEndpoint| {
+            bound.kept.as_ref().is_some_and(|it| {
+                it.relay.is_like(&spec.relay)
+                    && bytes(it.key.as_ref()) == bytes(spec.key.as_ref())
+                    && it.bind == spec.bind
+            })
         };
         let kept = self.bound().iter().find(is_like).map(|bound| bound.endpoint.clone());
         match kept {
@@ -122,10 +148,10 @@ impl CommandContext {
                 if let Ok(resolver) = endpoint.dns_resolver() {
                     resolver.reset();
                 }
-                relay.apply(&endpoint);
+                spec.relay.apply(&endpoint);
                 Ok(endpoint)
             }
-            None => self.bind(relay.clone(), key.clone(), Some((relay, key))).await,
+            None => self.bind(spec, true).await,
         }
     }
 
@@ -154,7 +180,7 @@ impl CommandContext {
         let Some(bound) = bound.iter_mut().find(|it| it.endpoint.id() == endpoint.id()) else {
             return;
         };
-        let is_public = |it: &(Relays, _)| it.0.servers == id_node::endpoint::Relay::Default;
+        let is_public = |it: &Spec| it.relay.servers == id_node::endpoint::Relay::Default;
         if !bound.kept.as_ref().is_some_and(is_public) {
             return;
         }
@@ -188,23 +214,19 @@ impl CommandContext {
         relay: Relays,
         key: Option<SecretKey>,
     ) -> Result<Endpoint> {
-        self.bind(relay, key, None).await
+        self.bind(Spec { relay, key, bind: None }, false).await
     }
 
-    async fn bind(
-        &self,
-        relay: Relays,
-        secret_key: Option<SecretKey>,
-        kept: Option<(Relays, Option<SecretKey>)>,
-    ) -> Result<Endpoint> {
-        let options = EndpointOptions { secret_key, ..EndpointOptions::default() };
-        let endpoint = relay.bind(options).await.context("can't open a socket")?;
+    async fn bind(&self, spec: Spec, is_kept: bool) -> Result<Endpoint> {
+        let (secret_key, bind) = (spec.key.clone(), spec.bind);
+        let options = EndpointOptions { secret_key, bind, ..EndpointOptions::default() };
+        let endpoint = spec.relay.bind(options).await.context("can't open a socket")?;
         self.bound().push(BoundEndpoint {
             endpoint: endpoint.clone(),
             lan: None,
             #[cfg(feature = "dht")]
             dht: None,
-            kept,
+            kept: is_kept.then_some(spec),
         });
         Ok(endpoint)
     }

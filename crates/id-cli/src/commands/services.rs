@@ -33,7 +33,6 @@ use crate::{
     known::is_called,
     local_node::LocalNode,
     output::{self, services::Item},
-    relays::Relays,
     shown::ShownNode,
     stderr,
 };
@@ -200,8 +199,12 @@ impl Call {
             let error = CliError::usage("services require a private network");
             return Err(error.with_hint("`id-node init NAME` starts one").into());
         }
-        let (key, endpoint) = (key(args, &local)?, ctx.endpoint(Relays::NONE, None).await?);
-        let id = node.id;
+        let (id, key) = (node.id, key(args, &local)?);
+        let addr = *node.ip_addrs().next().ok_or_else(missing)?;
+        let endpoint = ctx.endpoint_beside(addr).await.map_err(|error| {
+            CliError::no_source(format!("cannot query the node at {addr}: {error:#}"))
+                .with_hint("run this command on its machine, and in its container if it has one")
+        })?;
         let stream = match request {
             Request::Connect { .. } | Request::Forward { .. } => {
                 services::attach(&endpoint, node, &key, &request).await

@@ -5,6 +5,7 @@ pub(super) mod dns;
 pub(super) mod faults;
 pub(super) mod fleet;
 pub(super) mod hubs;
+pub(super) mod local;
 pub(super) mod sockets;
 pub(super) mod ssh;
 

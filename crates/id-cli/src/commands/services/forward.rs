@@ -58,7 +58,7 @@ pub(super) async fn run(
             if found.is_none_or(|it| it.id != node) {
                 continue;
             }
-            // An endpoint that has learned the node's other addresses may not dial from loopback.
+            // The endpoint would first dial the port on which the node listened before.
             ctx.close().await;
             let Ok(mut call) = start(addr).await else { continue };
             match call.next().await {
