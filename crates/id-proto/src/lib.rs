@@ -87,6 +87,8 @@ pub use network::{DEFAULT_SECRET, DEFAULT_TOPIC, MembershipProof, Network, Netwo
 #[cfg(feature = "service")]
 pub use paths::{PathsRequest, PeerPath, PeerRoute, RoutesRequest};
 pub use peer::{INVISIBLE, Invitation, PeerRef, Ticket};
+#[doc(hidden)]
+pub use portable::take_portably;
 pub use query::{
     About, ErrorCode, ErrorResponse, PeerEntry, PeersPage, RpcResponse, SealedEntry, Source,
     StatusReport, WhoamiResponse,

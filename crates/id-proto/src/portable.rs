@@ -17,8 +17,18 @@ pub(crate) fn take_from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result
     if const { usize::BITS == u64::BITS } {
         postcard::take_from_bytes(bytes)
     } else {
-        Decoder::take(bytes)
+        take_portably(bytes)
     }
+}
+
+/// Decodes as a 32-bit machine does, on any machine. Public only for the fuzzer.
+///
+/// # Errors
+///
+/// Fails where postcard fails on a 64-bit machine.
+pub fn take_portably<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8])> {
+    let mut decoder = Decoder { rest: bytes };
+    Ok((T::deserialize(&mut decoder)?, decoder.rest))
 }
 
 /// A deserializer that reads lengths and structure itself, and leaves scalars to postcard.
@@ -27,11 +37,6 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    fn take<T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8])> {
-        let mut decoder = Self { rest: bytes };
-        Ok((T::deserialize(&mut decoder)?, decoder.rest))
-    }
-
     fn scalar<T: Deserialize<'a>>(&mut self) -> Result<T> {
         let (value, rest) = postcard::take_from_bytes(self.rest)?;
         self.rest = rest;
@@ -247,7 +252,7 @@ mod tests {
                 ..=10 => Ok((Sample::List(vec![Sample::Text(Some("a".into()))]), &[][..])),
                 _ => Err(Error::DeserializeBadVarint),
             };
-            assert_eq!(Decoder::take(&bytes), expected);
+            assert_eq!(take_portably(&bytes), expected);
             assert_eq!(take_from_bytes(&bytes), expected);
         }
     }
@@ -266,13 +271,13 @@ mod tests {
         #[test]
         #[cfg(target_pointer_width = "64")]
         fn decoder_agrees_with_postcard(bytes in input()) {
-            let ours = Decoder::take::<Sample>(&bytes);
+            let ours = take_portably::<Sample>(&bytes);
             prop_assert_eq!(ours, postcard::take_from_bytes(&bytes));
         }
 
         #[test]
         fn decoder_returns_a_suffix_of_its_input(bytes in input()) {
-            if let Ok((_, rest)) = Decoder::take::<Sample>(&bytes) {
+            if let Ok((_, rest)) = take_portably::<Sample>(&bytes) {
                 prop_assert!(rest.len() < bytes.len() && bytes.ends_with(rest));
             }
         }

@@ -19,6 +19,7 @@ mod gossip;
 mod mdns;
 mod merge;
 mod names;
+mod portable;
 mod roster;
 mod services;
 mod target;
@@ -129,6 +130,8 @@ pub const RANGE_SUMMARY: Target = Target::new("range_summary", 16 * 13, wire::ra
 pub const SNAPSHOT_ITEM: Target = Target::new("snapshot_item", 2048, wire::snapshot_item);
 /// A frame of HyParView or Plumtree, or a notice.
 pub const GOSSIP_FRAME: Target = Target::new("gossip_frame", 4096, gossip::frame);
+/// A value of nested types, for the decoder that 32-bit machines use in place of postcard's.
+pub const PORTABLE_VALUE: Target = Target::new("portable_value", 1024, portable::value);
 
 /// Every target.
 pub const TARGETS: &[Target] = &[
@@ -169,4 +172,5 @@ pub const TARGETS: &[Target] = &[
     RANGE_SUMMARY,
     SNAPSHOT_ITEM,
     GOSSIP_FRAME,
+    PORTABLE_VALUE,
 ];
