@@ -62,6 +62,7 @@ pub(super) fn through_changes(world: &mut World) -> Result<Finding> {
     world.start(MONITOR, &monitor)?;
     watch.settle(world, "restart after a kill")?;
 
+    ensure!(watch.is_missing, "no alert names the crashed machine as missing");
     let Watch { steps, faults, .. } = watch;
     let finding = Finding::count(faults.len()).noting(steps.join("; "));
     Ok(faults.into_iter().fold(finding, Finding::noting))
@@ -72,6 +73,8 @@ pub(super) fn through_changes(world: &mut World) -> Result<Finding> {
 struct Watch {
     /// The start of the crashed machine's alert, once it fires. An interruption would change it.
     active_at: Option<Value>,
+    /// Whether the warning that the crashed machine is missing is pending or firing.
+    is_missing: bool,
     /// Whether any other alert is pending or firing.
     has_other_alerts: bool,
     faults: BTreeSet<String>,
@@ -121,7 +124,11 @@ impl Watch {
 
     fn observe(&mut self, alerts: &[Value]) {
         let name = format!("n{CRASHED:02}");
-        let (due, others): (Vec<_>, Vec<_>) = alerts.iter().partition(|it| {
+        let (missing, rest): (Vec<_>, Vec<_>) = alerts.iter().partition(|it| {
+            it["labels"]["alertname"] == "IdMemberMissing" && it["labels"]["member"] == *name
+        });
+        self.is_missing = !missing.is_empty();
+        let (due, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(|it| {
             it["labels"]["alertname"] == "IdNodeDown" && it["labels"]["name"] == *name
         });
         let is_firing = |alert: &&Value| alert["state"] == "firing";
@@ -188,5 +195,15 @@ mod tests {
         assert_eq!(n_faults(&[down("n03", "firing", "noon"), down("n02", "firing", "one")]), 1);
         assert_eq!(n_faults(&[down("n03", "firing", "one")]), 1);
         assert_eq!(n_faults(&[]), 1);
+    }
+
+    #[test]
+    fn only_the_crashed_machine_may_be_missing() {
+        for (member, is_due) in [("n03", true), ("n02", false)] {
+            let labels = json!({"alertname": "IdMemberMissing", "member": member});
+            let mut watch = Watch::default();
+            watch.observe(&[json!({"labels": labels, "state": "firing"})]);
+            assert_eq!([watch.is_missing, watch.faults.is_empty()], [is_due; 2]);
+        }
     }
 }
