@@ -1,7 +1,6 @@
 //! State shared by commands: for a single command, or for all lines of a REPL session.
 
 use std::{
-    net::SocketAddr,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -12,7 +11,10 @@ use id_client::{
     id_proto::{Network, iroh_base::SecretKey},
     iroh::{Endpoint, EndpointAddr},
 };
-use id_node::{checkup::LanLookup, endpoint::EndpointOptions};
+use id_node::{
+    checkup::LanLookup,
+    endpoint::{EndpointOptions, bind_beside},
+};
 use tokio::time::timeout;
 
 use id_render::Document;
@@ -62,8 +64,8 @@ struct BoundEndpoint {
 struct Spec {
     relay: Relays,
     key: Option<SecretKey>,
-    /// The only address to listen on.
-    bind: Option<SocketAddr>,
+    /// This machine's node, if the endpoint listens only on its IP addresses.
+    beside: Option<EndpointAddr>,
 }
 
 impl CommandContext {
@@ -119,18 +121,12 @@ impl CommandContext {
     /// Returns a client endpoint, reusing a cached one with the same relays and key. Without `key`,
     /// it has a random one. The caller must not close it.
     pub(crate) async fn endpoint(&self, relay: Relays, key: Option<SecretKey>) -> Result<Endpoint> {
-        self.cached(Spec { relay, key, bind: None }).await
+        self.cached(Spec { relay, key, beside: None }).await
     }
 
-    /// Like [`Self::endpoint`], for requests that this machine's node at `addr` serves only to
-    /// local programs.
-    ///
-    /// The node accepts loopback and its own bound address as their source. The endpoint therefore
-    /// has no other address: iroh would move it to any address of the machine, and start later
-    /// connections there.
-    pub(crate) async fn endpoint_beside(&self, mut addr: SocketAddr) -> Result<Endpoint> {
-        addr.set_port(0);
-        self.cached(Spec { relay: Relays::NONE, key: None, bind: Some(addr) }).await
+    /// Like [`Self::endpoint`], for requests that this machine's `node` serves only to local programs.
+    pub(crate) async fn endpoint_beside(&self, node: &EndpointAddr) -> Result<Endpoint> {
+        self.cached(Spec { relay: Relays::NONE, key: None, beside: Some(node.clone()) }).await
     }
 
     async fn cached(&self, spec: Spec) -> Result<Endpoint> {
@@ -138,7 +134,7 @@ impl CommandContext {
             bound.kept.as_ref().is_some_and(|it| {
                 it.relay.is_like(&spec.relay)
                     && bytes(it.key.as_ref()) == bytes(spec.key.as_ref())
-                    && it.bind == spec.bind
+                    && it.beside == spec.beside
             })
         };
         let kept = self.bound().iter().find(is_like).map(|bound| bound.endpoint.clone());
@@ -214,13 +210,16 @@ impl CommandContext {
         relay: Relays,
         key: Option<SecretKey>,
     ) -> Result<Endpoint> {
-        self.bind(Spec { relay, key, bind: None }, false).await
+        self.bind(Spec { relay, key, beside: None }, false).await
     }
 
     async fn bind(&self, spec: Spec, is_kept: bool) -> Result<Endpoint> {
-        let (secret_key, bind) = (spec.key.clone(), spec.bind);
-        let options = EndpointOptions { secret_key, bind, ..EndpointOptions::default() };
-        let endpoint = spec.relay.bind(options).await.context("can't open a socket")?;
+        let options =
+            EndpointOptions { secret_key: spec.key.clone(), ..EndpointOptions::default() };
+        let endpoint = match &spec.beside {
+            Some(node) => bind_beside(node).await.context("can't open a socket at its address")?,
+            None => spec.relay.bind(options).await.context("can't open a socket")?,
+        };
         self.bound().push(BoundEndpoint {
             endpoint: endpoint.clone(),
             lan: None,

@@ -7,13 +7,16 @@ mod proxy;
 #[cfg(feature = "settings")]
 mod token;
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::{
+    io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+};
 
 use id_client::limited_transport;
 pub use id_discovery::{Hubs, MAX_RELAYS, ParseRelayError, Relay};
 use id_proto::iroh_base::SecretKey;
 use iroh::{
-    Endpoint,
+    Endpoint, EndpointAddr,
     endpoint::{BindError, BindOpts, Builder},
     tls::CaTlsConfig,
 };
@@ -96,6 +99,34 @@ pub async fn bind_with_hubs(
         return Ok(endpoint);
     }
     builder().bind().await
+}
+
+/// Binds an endpoint without relays to the IP addresses at which the local `node` is dialled.
+///
+/// A node serves local programs only from loopback and its own bound
+/// address. If the endpoint had further addresses, iroh would move it to one of them, and start
+/// later connections there.
+///
+/// # Errors
+///
+/// Fails if none of the addresses can be bound.
+#[doc(hidden)]
+pub async fn bind_beside(node: &EndpointAddr) -> io::Result<Endpoint> {
+    let options = EndpointOptions { relay: Relay::Disabled, ..EndpointOptions::default() };
+    let mut builder = builder(&options, None).clear_ip_transports();
+    for is_v4 in [true, false] {
+        if let Some(addr) = node.ip_addrs().find(|it| it.is_ipv4() == is_v4) {
+            let optional = BindOpts::default().set_is_required(false);
+            builder =
+                builder.bind_addr_with_opts((addr.ip(), 0), optional).map_err(io::Error::other)?;
+        }
+    }
+    let endpoint = builder.bind().await.map_err(io::Error::other)?;
+    if endpoint.bound_sockets().is_empty() {
+        endpoint.close().await;
+        return Err(io::ErrorKind::AddrNotAvailable.into());
+    }
+    Ok(endpoint)
 }
 
 /// Returns the embedded Mozilla roots plus the system's: its store, or `SSL_CERT_FILE` and

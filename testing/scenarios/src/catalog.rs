@@ -326,7 +326,7 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "one-open-port",        2, within(10),    &outages::one_open_port,  "stateless firewalls pass only UDP 4433, and a node joins by address: both agree"),
     s(Release, "relay-rate-limit",     2, within(30),    &relay_access::rate_limit,      "the relay throttles: a node logs it"),
     s(Ci,      "service-errors",               3,  NONE,          &services::errors,                  "each refusal has its own error; allow lists, keys, reloads and draining"),
-    s(Ci,      "service-local",                2,  NONE,          &services::local::callers,          "programs are served from each address of the node's machine, and from no other machine"),
+    s(Ci,      "service-local",                2,  NONE,          &services::local::callers,          "a node serves local programs at loopback and at its bound address, and refuses another machine"),
     s(Ci,      "service-newcomer",             2,  NONE,          &services::newcomer,                "connections to and from a newcomer start before its admission arrives: refusals"),
     s(Ci,      "service-streams",              2,  NONE,          &services::streams,                 "half-close in both orders, resets, stalled streams, and 500 connections at once"),
     s(Ci,      "service-failover",             3,  NONE,          &services::failover,                "instances fail, crash and restart: connections that `forward` loses"),

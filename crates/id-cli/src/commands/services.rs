@@ -200,10 +200,10 @@ impl Call {
             return Err(error.with_hint("`id-node init NAME` starts one").into());
         }
         let (id, key) = (node.id, key(args, &local)?);
-        let addr = *node.ip_addrs().next().ok_or_else(missing)?;
-        let endpoint = ctx.endpoint_beside(addr).await.map_err(|error| {
-            CliError::no_source(format!("cannot query the node at {addr}: {error:#}"))
-                .with_hint("run this command on its machine, and in its container if it has one")
+        let endpoint = ctx.endpoint_beside(&node).await.map_err(|error| {
+            CliError::no_source(format!("cannot query the node: {error:#}")).with_hint(
+                "run this on the node's machine, or in its container; if you do, check its --bind",
+            )
         })?;
         let stream = match request {
             Request::Connect { .. } | Request::Forward { .. } => {

@@ -10,7 +10,7 @@ use id_testbed::project::capture;
 
 use super::{await_up, fails, sockets::finish};
 use crate::{
-    network::{NODE_PORT, addr},
+    network::{NODE_PORT, addr, has_ipv6},
     report::Finding,
     world::World,
 };
@@ -32,16 +32,31 @@ pub(crate) fn callers(world: &mut World) -> Result<Finding> {
     for _ in 0..N_CALLS {
         fails(world, 1, "connect n01 ssh", 3, "Connection refused")?;
     }
+    if has_ipv6() {
+        without_ipv4_loopback(world)?;
+    }
 
     world.stop(&[1])?;
     capture(&mut world.shell(1, &format!("ip address add {SECONDARY}/16 dev eth0")))?;
     world.start(1, &[&["--bind", &format!("{SECONDARY}:{NODE_PORT}")], &service[..]].concat())?;
     await_up(world, 1, 1)?;
-    drain_from_outside(world, "run this command on its machine")?;
+    drain_from_outside(world, "run this on the node's machine")?;
     fails(world, 1, "connect n01 ssh", 3, "Connection refused")?;
     world.expect(1, &["drain", "ssh"], 0)?;
     fails(world, 1, "connect n01 ssh", 3, "is draining")?;
     Ok(Finding::count(0))
+}
+
+/// Checks that `::1` suffices if 127.0.0.1 is filtered, or does not exist.
+fn without_ipv4_loopback(world: &World) -> Result<()> {
+    let filter = "nft 'table ip t { chain in { type filter hook input priority 0; \
+                  meta l4proto udp drop; }; }'";
+    let remove = "nft delete table ip t; ip address del 127.0.0.1/8 dev lo";
+    for script in [filter, remove] {
+        capture(&mut world.shell(1, script))?;
+        fails(world, 1, "connect n01 ssh", 3, "the service is failing")?;
+    }
+    capture(&mut world.shell(1, "ip address add 127.0.0.1/8 dev lo")).map(drop)
 }
 
 /// Runs `drain` on host 2 with the data directory of host 1. It must fail with `text`.
