@@ -103,9 +103,8 @@ pub async fn bind_with_hubs(
 
 /// Binds an endpoint without relays to the IP addresses at which the local `node` is dialled.
 ///
-/// A node serves local programs only from loopback and its own bound
-/// address. If the endpoint had further addresses, iroh would move it to one of them, and start
-/// later connections there.
+/// A node serves local programs only from loopback and its own bound address. If the endpoint had
+/// further addresses, iroh would move it to one of them, and start later connections there.
 ///
 /// # Errors
 ///
