@@ -14,7 +14,7 @@ pub(crate) enum Only {
     Suspected,
     /// Went silent without leaving
     Lost,
-    /// Left the network
+    /// Announced that it stops
     Left,
     /// Unknown, because the queried node is isolated
     #[value(aliases = ["out-of-reach", "out of reach"])]

@@ -68,7 +68,7 @@ impl Discovery {
         Ok(listed(&*self.node.discovery()?))
     }
 
-    /// Returns the peers that have left or were lost.
+    /// Returns the peers that have left, are lost or are out of reach.
     pub fn gone(&self) -> Result<Vec<Peer>> {
         Ok(self.node.discovery()?.gone().map(|peer| Peer::from(&peer)).collect())
     }

@@ -61,7 +61,7 @@ export class Discovery implements AsyncDisposable {
     return unwrap(this.#inner.peers()).map(toPeer);
   }
 
-  /** Returns the peers that left or were lost within `rememberGone`. */
+  /** Returns the peers that have left, are lost or are out of reach; see `rememberGone`. */
   gone(): Peer[] {
     return unwrap(this.#inner.gone()).map(toPeer);
   }

@@ -304,7 +304,7 @@ impl Node {
         self.discovery.entries()
     }
 
-    /// Returns the remembered peers that left or were lost. See
+    /// Returns the remembered peers that have left, are lost or are out of reach. See
     /// [`Discovery::gone`](crate::Discovery::gone).
     pub fn gone(&self) -> impl Iterator<Item = Peer> + use<> {
         self.discovery.gone()

@@ -202,7 +202,7 @@ impl ExplainDocument {
                  and may itself be isolated."
             ),
             (Some("left"), _) => {
-                format!("{name} has been gone for {for_so_long}: it left the network.")
+                format!("{name} has been gone for {for_so_long}: its node was stopped.")
             }
             (Some("revoked"), _) => format!("{name} was revoked, or the access lists exclude it."),
             (Some(_), _) => {

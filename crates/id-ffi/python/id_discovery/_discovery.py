@@ -151,7 +151,7 @@ class Discovery:
         return [Peer(**vars(peer)) for peer in self._inner.peers()]
 
     def gone(self) -> list[Peer]:
-        """Returns the peers that have left or were lost; see `Peer.state` and `Peer.gone_since`."""
+        """Returns the peers that have left, are lost or are out of reach; see `Peer.state`."""
         return [Peer(**vars(peer)) for peer in self._inner.gone()]
 
     async def forget(self, peer: Peer | str) -> bool:
