@@ -271,8 +271,8 @@ fn failed_reservation_can_be_repeated() {
 fn directory_that_cannot_be_synced_is_no_error() {
     let refusal = std::fs::File::open("/proc").unwrap().sync_all().unwrap_err();
     assert_eq!(refusal.kind(), std::io::ErrorKind::InvalidInput);
-    super::sync_dir("/proc".as_ref()).unwrap();
-    super::sync_dir("/proc/missing".as_ref()).unwrap_err();
+    super::files::sync_dir("/proc".as_ref()).unwrap();
+    super::files::sync_dir("/proc/missing".as_ref()).unwrap_err();
 }
 
 #[test]
