@@ -63,13 +63,16 @@ pub(crate) fn check_sets(project: &Project) -> Result<()> {
 /// Checks each published crate as `cargo install --path` builds it: without the features that other
 /// members of the workspace enable in its dependencies.
 pub(crate) fn check_alone(project: &Project) -> Result<()> {
+    let mut errors = Vec::new();
     for package in published(project)? {
         let name = package["name"].as_str().context("package without a name")?;
         let check = ["check", "--quiet", "--locked", "--package", name];
-        capture(&mut project.cargo(check))?;
+        errors.extend(capture(&mut project.cargo(check)).err());
         // Tests add the features of their dependencies, so they are checked separately.
-        capture(project.cargo(check).arg("--tests"))?;
+        errors.extend(capture(project.cargo(check).arg("--tests")).err());
     }
+    let errors: Vec<_> = errors.iter().map(|error| format!("{error:#}")).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("\n\n"));
     Ok(())
 }
 
