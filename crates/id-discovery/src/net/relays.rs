@@ -41,7 +41,7 @@ pub(crate) async fn keep_connected(
         tokio::select! {
             Some(statuses) = statuses.next() => {
                 need.has_relays |= !statuses.is_empty();
-                need.is_connected = statuses.iter().any(RelayStatus::is_connected);
+                need.on_status(statuses.iter().find(|it| it.is_connected()).map(RelayStatus::url));
                 is_denied = !need.is_connected && (is_denied || warn_if_denied(&statuses));
             }
             changed = view.changed() => match changed {
@@ -84,12 +84,25 @@ async fn measure(endpoint: &Endpoint) {
 struct Schedule {
     has_relays: bool,
     is_connected: bool,
+    /// The relay that was connected last.
+    home: Option<RelayUrl>,
     is_isolated: bool,
     due: Option<Duration>,
     n_measured: u32,
 }
 
 impl Schedule {
+    /// Cancels the pending measurement once another relay has connected. iroh has just chosen that
+    /// one, and measuring again could change it again. After a start or a reconnection, the
+    /// measurement remains, because the line may have come up during iroh's own.
+    fn on_status(&mut self, connected: Option<&RelayUrl>) {
+        self.is_connected = connected.is_some();
+        let Some(relay) = connected else { return };
+        if self.home.replace(relay.clone()).is_some_and(|before| before != *relay) {
+            self.due = None;
+        }
+    }
+
     /// Measures at once when the node becomes isolated: a dead relay appears connected for another
     /// 20 s.
     fn on_view(&mut self, is_isolated: bool, now: Duration) {
@@ -153,6 +166,24 @@ mod tests {
         need.is_connected = true;
         need.update(T);
         assert_eq!((need.due, need.n_measured), (None, 0));
+    }
+
+    #[test]
+    fn change_of_the_home_relay_triggers_no_measurement() {
+        let [a, b]: [RelayUrl; 2] =
+            ["https://a.example", "https://b.example"].map(|it| it.parse().unwrap());
+        let mut need = Schedule { has_relays: true, ..Schedule::default() };
+        let mut is_measured_after_gap = |relay| {
+            for connected in [None, Some(relay)] {
+                need.on_status(connected);
+                need.update(T);
+            }
+            need.due.take().is_some()
+        };
+        assert!(is_measured_after_gap(&a), "a start");
+        assert!(!is_measured_after_gap(&b), "a change");
+        assert!(is_measured_after_gap(&b), "a reconnection");
+        assert!(!is_measured_after_gap(&a), "a change back");
     }
 
     #[test]
