@@ -3,7 +3,7 @@
 mod debian;
 
 use std::{
-    env, fs,
+    fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 use id_system::bindings::{js, python};
-use id_testbed::project::{Binaries, Project, capture, pass};
+use id_testbed::project::{self, Binaries, Project, capture, pass};
 use tempfile::TempDir;
 
 use crate::{arm::ARMV7, demo};
@@ -87,7 +87,7 @@ impl Kind {
             Self::Archive => {
                 let unpacked = unpack(&find("-musl.tar.gz", 1)?[0])?;
                 debian::install_archive(dir)?;
-                let mut lab = Command::new(env::current_exe()?);
+                let mut lab = Command::new(project::xtask()?);
                 lab.args(["lab", "run", "readme"]).args(RESOLVING);
                 pass(lab.args(["--no-build", "--programs"]).arg(unpacked.path()))
             }

@@ -16,7 +16,7 @@ mod table;
 mod trial;
 
 use std::{
-    env, fs,
+    fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -26,7 +26,7 @@ use clap::{Args, ValueEnum, value_parser};
 use id_testbed::{
     figures::Row,
     namespaces,
-    project::{Project, capture, pass, succeeds},
+    project::{self, Project, capture, pass, succeeds},
 };
 
 use self::{
@@ -84,7 +84,7 @@ impl Faults {
             println!("`serf` is missing (package serf): measuring id alone");
         }
         let runner = Runner {
-            xtask: env::current_exe()?,
+            xtask: project::xtask()?,
             programs: self.programs(project, &cases)?,
             keep: self.keep.as_deref().map(create_dir).transpose()?,
             has_serf: serf.is_some(),
@@ -159,7 +159,7 @@ fn beside_serf(
     at_once: usize,
 ) -> Result<Vec<Measurement>> {
     ensure_runnable(&scenarios)?;
-    let (xtask, programs) = (env::current_exe()?, programs.to_owned());
+    let (xtask, programs) = (project::xtask()?, programs.to_owned());
     let runner = Runner { xtask, programs, keep: None, has_serf: true, n_runs, at_once };
     let (measurements, mut report) = (runner.run(scenarios), Report::default());
     table::print_validity(&Vec::from_iter(&measurements), &mut report);

@@ -1,7 +1,7 @@
 //! The project that this program was built from: where it is, and how to run cargo in it.
 
 use std::{
-    fs,
+    env, fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -89,6 +89,12 @@ impl Project {
     pub fn built_binaries(&self) -> Result<Binaries> {
         Binaries::in_dir(&self.target_dir.join("debug"))
     }
+}
+
+/// Returns the path of `xtask`, which must be the running program or lie beside it.
+pub fn xtask() -> Result<PathBuf> {
+    // Once a build has replaced the file of this process, its own name ends with " (deleted)".
+    Ok(env::current_exe()?.with_file_name("xtask"))
 }
 
 impl Binaries {

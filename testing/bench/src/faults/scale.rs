@@ -7,7 +7,6 @@ mod trial;
 mod wide_area;
 
 use std::{
-    env,
     path::{Path, PathBuf},
     process::Command,
     thread,
@@ -18,7 +17,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum, value_parser};
 use id_testbed::{
     figures::{Row, runs},
-    project::{Project, capture},
+    project::{self, Project, capture},
 };
 use serde::{Deserialize, Serialize};
 
@@ -117,7 +116,7 @@ impl Case {
         let dir = tempfile::Builder::new().prefix("id-scale-").tempdir()?;
         let (programs, scratch) = (programs.to_owned(), dir.path().to_owned());
         let trial = Trial { kind, case: self, programs, scratch };
-        let outcome = in_sandbox(&env::current_exe()?, &["scale", "--trial"], dir.path(), &trial)?;
+        let outcome = in_sandbox(&project::xtask()?, &["scale", "--trial"], dir.path(), &trial)?;
         // Progress, since the report comes only after the last run.
         eprintln!("{}, {kind:?}: {outcome:.3?}", self.name());
         Ok(outcome)
