@@ -6,7 +6,7 @@
 # docs/guides/containers.md has the commands for a private network, and for a bridge network.
 # Use no syntax that needs BuildKit, which Debian 12's Docker does not use by default.
 
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY crates crates

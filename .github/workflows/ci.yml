@@ -28,7 +28,7 @@ jobs:
     # .ci/install adds Debian packages as root. The lab and systemd-nspawn need namespaces, and
     # --init reaps the nodes that tests kill.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size=1g
     steps:
       - uses: actions/checkout@v5
@@ -58,7 +58,7 @@ jobs:
     # Twice the hour that a part should take, because hosted machines differ in speed.
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size=1g
     steps:
       - uses: actions/checkout@v5
@@ -86,8 +86,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal --no-self-update
-      - run: rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update
+      - run: rustup default 1.100
       - name: Build the programs and the bindings
         run: cargo build --locked --package id-node --package id-cli --package id-ffi --package id-js
       - name: Crawl five nodes on loopback

@@ -42,8 +42,8 @@ jobs:
       matrix:
         # The container sets the oldest glibc that the Debian packages and libraries accept.
         include:
-          - { os: ubuntu-24.04, container: "rust:1.95-bookworm", more: armv7 debian npm crates source }
-          - { os: ubuntu-24.04-arm, container: "rust:1.95-bookworm", more: debian }
+          - { os: ubuntu-24.04, container: "rust:1.100-bookworm", more: armv7 debian npm crates source }
+          - { os: ubuntu-24.04-arm, container: "rust:1.100-bookworm", more: debian }
           - { os: macos-15 }
           - { os: macos-15-intel }
           - { os: windows-2025 }
@@ -61,7 +61,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - name: Install the tools on Linux
         if: runner.os == 'Linux'
         run: |
@@ -77,7 +77,7 @@ jobs:
         if: runner.os != 'Linux'
         with:
           python-version: "3.11"
-      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update && rustup default 1.100
         if: runner.os != 'Linux'
       - run: cargo install --locked --debug cargo-dist@0.34.0
       - run: pip install --constraint .ci/requirements.txt maturin uniffi-bindgen
@@ -118,7 +118,7 @@ jobs:
       - uses: actions/setup-node@v5
         if: matrix.to == 'npm'
         with:
-          node-version: 24
+          node-version: 26
           registry-url: https://registry.npmjs.org
       - run: packaging/publish "$TO"
         env:

@@ -589,7 +589,7 @@ fn relay<'a>(
             let servers = local.relay(network).unwrap_or_else(|| default_relay(network));
             let mut known = KnownHubs::saved(local.data_dir(), network);
             known.hubs.extend(peers.into_iter().flat_map(PeerRef::addrs).flat_map(Hub::all_in));
-            let hubs = Some(known).filter(|_| network.is_private() && servers == Relay::Disabled);
+            let hubs = (network.is_private() && servers == Relay::Disabled).then_some(known);
             Ok(Relays { servers, hubs })
         }
     }

@@ -20,7 +20,7 @@ use crate::{
 
 /// The number of peers dialled through one endpoint before it is replaced.
 ///
-/// Origin: measured. iroh 1.4 keeps a task for each dialled peer for a minute, and scans all of
+/// Origin: measured. iroh 1.7 keeps a task for each dialled peer for a minute, and scans all of
 /// them on each wake-up: the 5,000th dial costs 50 % more than the first, the 500th 5 % more.
 /// Binding an endpoint costs as much as one request.
 pub const MAX_DIALLED: NonZeroU32 = NonZeroU32::new(512).unwrap();

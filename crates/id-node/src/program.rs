@@ -356,7 +356,7 @@ async fn serve_until_stopped(
         () = services.follow_tags(async |tags| node.set_tags(tags).await) => {}
         Some(()) = update_files => {}
         () = handle_signals(&mut signals, reloader) => {}
-        never = service_manager::watch(&node, reloads) => match never {},
+        never = service_manager::watch(&node, reloads) => never,
     }
     let supervisor = node.supervisor().clone();
     service_manager::stopping();

@@ -49,7 +49,7 @@ fn opened(value: &[u8]) -> Outcome {
 
 /// A record with these neighbours reads as what it is; with one byte altered it doesn't.
 fn sealed(at: u8, neighbours: &[u8]) -> Outcome {
-    let ids = neighbours.chunks_exact(32).map(|id| id.try_into().expect("32 bytes"));
+    let ids = neighbours.as_chunks().0.iter();
     let ids: Vec<_> = ids.filter_map(|id| PublicKey::from_bytes(id).ok()).collect();
     let mut value = SLOT.seal(&ids).expect("a record can be made");
     let (author, read) = SLOT.open(&value).expect("what we leave can be read");

@@ -6,10 +6,9 @@
 //!                                      └─ uplink ─ TCP ─ hub
 //! ```
 //!
-//! Giving iroh the hubs' own URLs causes several problems. It never forgets a peer's relay, and one
-//! unresponsive relay blocks the packets for all others (`dead_relay_blocks_the_others` shows
-//! this). It also stays connected to only one relay, and binds each path to a relay's address. With
-//! the multiplexer, a connection survives both the loss of a hub and a change of its address.
+//! Giving iroh the hubs' own URLs causes several problems. It never forgets a peer's relay, stays
+//! connected to only one relay, and binds each path to a relay's address. With the multiplexer, a
+//! connection survives both the loss of a hub and a change of its address.
 //!
 //! iroh reaches the multiplexer as its HTTP proxy. The relay's URL is therefore the same on every
 //! machine, and stays valid if a program passes its endpoint's address to another member.

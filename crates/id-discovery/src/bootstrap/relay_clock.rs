@@ -14,7 +14,7 @@ pub async fn seconds_ahead(endpoint: &Endpoint) -> Option<i64> {
     if id_client::Hubs::of(endpoint).is_some() {
         return None;
     }
-    let url = home_relay(endpoint).await?.join("/ping").ok()?;
+    let url = home_relay(endpoint).await?.join("ping").ok()?;
     let client = reqwest::Client::builder()
         .tls_backend_preconfigured(endpoint.tls_config().clone())
         .redirect(reqwest::redirect::Policy::none())

@@ -1,6 +1,6 @@
 //! Notifications to the service manager, by systemd's `sd_notify` protocol.
 
-use std::{convert::Infallible, time::Duration};
+use std::{future::pending, time::Duration};
 
 use sd_notify::NotifyState;
 use tokio::{
@@ -34,17 +34,17 @@ pub(crate) fn stopping() {
 }
 
 /// Sends status lines and watchdog keep-alives. Cancel safe.
-pub(crate) async fn watch(node: &Node, reloads: Receiver<Outcome>) -> Infallible {
+pub(crate) async fn watch(node: &Node, reloads: Receiver<Outcome>) -> ! {
     tokio::select! {
         never = report_status(node, reloads) => never,
         never = feed_watchdog(node) => never,
     }
 }
 
-async fn report_status(node: &Node, mut reloads: Receiver<Outcome>) -> Infallible {
+async fn report_status(node: &Node, mut reloads: Receiver<Outcome>) -> ! {
     let (mut views, mut last) = (node.watch(), String::new());
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
-        return std::future::pending().await;
+        pending::<!>().await;
     }
     loop {
         let now = status(&views.borrow_and_update()) + &reload_status(&reloads.borrow_and_update());
@@ -58,16 +58,16 @@ async fn report_status(node: &Node, mut reloads: Receiver<Outcome>) -> Infallibl
             changed = reloads.changed() => changed,
         };
         if changed.is_err() {
-            return std::future::pending().await;
+            pending::<!>().await;
         }
     }
 }
 
 /// Sends a keep-alive only after the membership actor responds, so that a stuck actor trips the
 /// watchdog.
-async fn feed_watchdog(node: &Node) -> Infallible {
+async fn feed_watchdog(node: &Node) -> ! {
     let Some(timeout) = sd_notify::watchdog_enabled().filter(|timeout| !timeout.is_zero()) else {
-        return std::future::pending().await;
+        pending::<!>().await;
     };
     // Origin: sd_watchdog_enabled(3).
     let mut ticks = interval(timeout / 2);

@@ -75,7 +75,7 @@ impl Proxy {
             "ignoring invalid HTTPS_PROXY or ALL_PROXY: expected an http:// or https:// URL",
         )?;
         let intercept =
-            Matcher::builder().all(url.as_str()).build().intercept(&"https://relay".parse()?);
+            Matcher::builder().all(url.as_str()).build_lossy().intercept(&"https://relay".parse()?);
         Ok(intercept.map(|it| Self { url, authorization: it.basic_auth().cloned() }))
     }
 
@@ -128,7 +128,7 @@ async fn ping(relay: &RelayUrl, proxy: Option<&Url>, trust: &CaTlsConfig) -> Res
     if let Some(proxy) = proxy {
         client = client.proxy(reqwest::Proxy::all(proxy.clone())?);
     }
-    let status = client.build()?.get(relay.join("/ping")?).send().await?.status();
+    let status = client.build()?.get(relay.join("ping")?).send().await?.status();
     ensure!(status.is_success(), "{status}");
     Ok(())
 }
@@ -154,7 +154,9 @@ fn is_excluded(relay: &Url, no_proxy: &str) -> bool {
         let pattern = pattern.trim_matches(['[', ']']).trim_end_matches('.');
         match pattern.strip_prefix('*') {
             Some(suffix) => host.ends_with(suffix),
-            None => Matcher::builder().all("proxy").no(pattern).build().intercept(&uri).is_none(),
+            None => {
+                Matcher::builder().all("proxy").no(pattern).build_lossy().intercept(&uri).is_none()
+            }
         }
     })
 }

@@ -143,6 +143,7 @@ async fn upgrade(
         }
     })?;
     let mut socket = Socket(socket);
+    #[expect(deprecated, reason = "members speak version 2, and bind their login by a header")]
     let proven = handshake::serverside(&mut socket, None).await.context("no proof of a key")?;
     let client =
         clients.admit(proven.client_key, credentials).inspect_err(|it| clients.refuse(from, *it));

@@ -4,7 +4,7 @@ use id_proto::{
     hub::{BINDING_HEADER, Hub},
     iroh_base::PublicKey,
 };
-use iroh_relay::http::{ProtocolVersion, RELAY_PATH, RELAY_PROBE_PATH};
+use iroh_relay::http::ProtocolVersion;
 
 /// What a request asks for.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,9 +27,9 @@ pub(super) fn route<'a>(head: &'a str, me: &PublicKey) -> Route<'a> {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let own = Hub::path(me);
     match path.strip_prefix(own.trim_end_matches('/')).unwrap_or(path) {
-        RELAY_PATH if offers_version(head) => Route::Relay { token: token(head, query) },
-        RELAY_PATH => Route::Unsupported,
-        RELAY_PROBE_PATH => Route::Probe,
+        "/relay" if offers_version(head) => Route::Relay { token: token(head, query) },
+        "/relay" => Route::Unsupported,
+        "/ping" => Route::Probe,
         _ if path == own => Route::Probe,
         _ => Route::NotFound,
     }

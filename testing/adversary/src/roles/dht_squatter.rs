@@ -82,7 +82,7 @@ impl Role for DhtSquatter {
         let dht = announcers.first().context("nobody to write")?;
         let topic = TopicId::from_hash(&stage.network.gossip_topic());
         let mut announced = BTreeMap::new();
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             let minute = unix().as_secs() / 60;
             announced.retain(|announced, _| *announced >= minute);
             for (minute, is_next) in [(minute, false), (minute + 1, true)] {

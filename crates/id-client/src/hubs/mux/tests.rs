@@ -69,45 +69,20 @@ async fn relay(listener: TcpListener) {
     panic!("the client has left");
 }
 
-/// Dials many peers through `urls` or by lookup.
-async fn dial_all(endpoint: &Endpoint, urls: &[RelayUrl]) {
-    let dials = (1..=N_DIALS).map(|seed| {
-        let addr =
-            urls.iter().cloned().fold(EndpointAddr::new(id(seed)), EndpointAddr::with_relay_url);
-        endpoint.connect(addr, b"test")
-    });
-    futures::future::join_all(dials).await;
-}
-
-/// Returns whether all dials arrive at a working relay within `time`, while a second relay is dead.
-async fn all_dials_arrive(uses_mux: bool, time: Duration) -> bool {
+#[tokio::test]
+async fn dead_hub_blocks_no_other() {
     let (listener, (_reserved, dead)) =
         (TcpListener::bind("127.0.0.1:0").await.unwrap(), closed_port());
     let both = [
         Hub { id: id(201), addr: dead },
         Hub { id: id(202), addr: listener.local_addr().unwrap() },
     ];
-    let (builder, urls) = match uses_mux {
-        true => (builder().preset(&hubs(&both)), Vec::new()),
-        false => (builder().relay_mode(RelayMode::custom([])), both.map(|it| it.url()).to_vec()),
-    };
-    let endpoint = builder.bind().await.unwrap();
+    let endpoint = builder().preset(&hubs(&both)).bind().await.unwrap();
+    let dials = (1..=N_DIALS).map(|seed| endpoint.connect(id(seed), b"test"));
     tokio::select! {
-        arrived = timeout(time, relay(listener)) => arrived.is_ok(),
-        () = dial_all(&endpoint, &urls) => false,
+        arrived = timeout(TIMEOUT, relay(listener)) => arrived.unwrap(),
+        _ = futures::future::join_all(dials) => panic!("a dial has not reached the hub"),
     }
-}
-
-/// If this fails, iroh has been fixed, and the first reason for the multiplexer is gone.
-#[tokio::test]
-async fn dead_relay_blocks_the_others() {
-    // QUIC sends each handshake three times within this time.
-    assert!(!all_dials_arrive(false, Duration::from_secs(4)).await);
-}
-
-#[tokio::test]
-async fn dead_hub_blocks_no_other() {
-    assert!(all_dials_arrive(true, TIMEOUT).await);
 }
 
 #[tokio::test]

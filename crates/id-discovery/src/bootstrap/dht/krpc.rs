@@ -103,11 +103,11 @@ pub(crate) fn decode(message: &[u8]) -> Option<(Transaction, Reply)> {
 
 fn response(fields: Value<'_>) -> Option<Response> {
     let bytes = |key| fields.get(key).and_then(Value::bytes);
-    let node = |it: &[u8]| {
+    let node = |it: &[u8; 26]| {
         let (id, rest) = it.split_first_chunk::<20>()?;
         Some(Server { id: (*id).into(), addr: addr(rest.try_into().ok()?) })
     };
-    let nodes = bytes("nodes").unwrap_or_default().chunks_exact(26).take(MAX_NODES);
+    let nodes = bytes("nodes").unwrap_or_default().as_chunks().0.iter().take(MAX_NODES);
     let peers = fields.get("values").into_iter().flat_map(|it| it.elements(b'l'));
     let item =
         || Some((fields.get("seq")?.int()?, fields.get("sig")?.array()?, bytes("v")?.into()));

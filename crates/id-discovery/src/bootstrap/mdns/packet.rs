@@ -14,7 +14,7 @@ use std::{
 use data_encoding::BASE32_NOPAD;
 use id_proto::{iroh_base::PublicKey, limits::MAX_ADDRS};
 use simple_dns::{
-    CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, ResourceRecord, TYPE,
+    CLASS, Name, Packet, PacketFlag, ParsingOptions, QCLASS, QTYPE, Question, ResourceRecord, TYPE,
     rdata::{A, AAAA, PTR, RData, SRV},
 };
 
@@ -146,10 +146,10 @@ pub(super) fn read(bytes: &[u8], service: &str) -> Option<Received> {
 fn parse(bytes: &[u8]) -> Option<Packet<'_>> {
     // Skip the id and flags, then read the counts of the four sections.
     let (_, counts) = bytes.get(..12)?.split_at(4);
-    let counts = counts.chunks_exact(2).map(|count| u16::from_be_bytes([count[0], count[1]]));
+    let counts = counts.as_chunks().0.iter().copied().map(u16::from_be_bytes);
     let n_items = counts.fold(0, u16::saturating_add);
     let is_bounded = bytes.len() <= MAX_LEN && n_items <= MAX_ITEMS;
-    is_bounded.then(|| Packet::parse(bytes).ok()).flatten()
+    is_bounded.then(|| Packet::parse_with(bytes, ParsingOptions::new().mdns(true)).ok()).flatten()
 }
 
 /// Returns the node id in an instance name of `service`.
@@ -309,13 +309,22 @@ mod tests {
         assert_eq!(read(&expected.concat(), SERVICE), Some(Received::Question));
     }
 
+    /// Unicast DNS allows one question, but mDNS responders and reflectors combine several.
+    #[test]
+    fn question_is_found_among_others() {
+        let [mut packet, ours] = ["_http._tcp.local", SERVICE].map(|it| question(it).unwrap());
+        packet[5] = 2;
+        packet.extend(&ours[12..]);
+        assert_eq!(read(&packet, SERVICE), Some(Received::Question));
+    }
+
     #[test]
     fn response_round_trip() {
         let announced = addrs(&["192.0.2.1:7", "192.0.2.2:7", "[2001:db8::1]:8"]);
         let packet = answer(SERVICE, &id(1), &announced).unwrap();
         assert_eq!(read(&packet, SERVICE), Some(Received::Answer([(id(1), announced)].into())));
         assert_eq!(read(&packet, "_id-000000000000._udp.local"), None);
-        let parsed = Packet::parse(&packet).unwrap();
+        let parsed = parse(&packet).unwrap();
         // Release 9d15a8b depends on both.
         assert!(parsed.answers.iter().any(|record| matches!(record.rdata, RData::SRV(_))));
         assert!(parsed.additional_records.iter().all(|record| !record.cache_flush));

@@ -194,7 +194,7 @@ impl Membership {
         for topic in &mut self.topics {
             let held = if entry.tag() == topic.tag { Some(entry) } else { topic.copies.get(peer) };
             let Some(held) = held else { continue };
-            let seq = Some(held.announcement.seq).filter(|_| !self.peers.is_suspect(peer));
+            let seq = (!self.peers.is_suspect(peer)).then_some(held.announcement.seq);
             (topic.n_peers, topic.digest) = match count {
                 Count::In => (topic.n_peers + 1, topic.digest.replace(peer, None, seq)),
                 Count::Out => (topic.n_peers - 1, topic.digest.replace(peer, seq, None)),

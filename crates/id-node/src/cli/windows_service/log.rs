@@ -1,7 +1,6 @@
 //! The service's log file. It replaces stderr, so it also receives panics and fatal errors.
 
 use std::{
-    convert::Infallible,
     fs::{self, File},
     io::{self, stderr},
     path::PathBuf,
@@ -38,7 +37,7 @@ pub(super) fn open() -> Result<()> {
 }
 
 /// Starts a new log whenever the current one is full. Cancel safe.
-pub(super) async fn rotate_periodically() -> Infallible {
+pub(super) async fn rotate_periodically() -> ! {
     let (mut is_renamed, mut has_failed) = (false, false);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;

@@ -3,7 +3,6 @@
 //! Outside a service, the reports do nothing.
 
 use std::{
-    convert::Infallible,
     sync::{Mutex, OnceLock, PoisonError},
     time::Duration,
 };
@@ -93,7 +92,7 @@ pub(super) fn is_stopping() -> bool {
 pub(crate) async fn watch(
     _: &Node,
     _: tokio::sync::watch::Receiver<crate::cli::reload::Outcome>,
-) -> Infallible {
+) -> ! {
     match HANDLE.get() {
         Some(_) => log::rotate_periodically().await,
         None => std::future::pending().await,

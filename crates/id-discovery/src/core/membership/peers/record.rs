@@ -57,8 +57,7 @@ impl Record {
         match evidence {
             Evidence::Saved { entry, since, .. } if self.state != before => {
                 (self.entry, self.since, self.seen) = (entry, since, since);
-                self.wait =
-                    Some(Wait::new(Duration::ZERO)).filter(|_| self.state != RecordState::Lost);
+                self.wait = (self.state != RecordState::Lost).then(|| Wait::new(Duration::ZERO));
             }
             Evidence::Announcement => self.leave = None,
             Evidence::Suspicion(at) => self.doubted_at = Some(at),

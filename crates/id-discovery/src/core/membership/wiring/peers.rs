@@ -153,7 +153,7 @@ impl Membership {
     pub(in crate::core::membership) fn misses_leave(&self, peer: &PublicKey, seq: u64) -> bool {
         let is_in_doubt = self.peers.is_out_of_reach(peer) || self.liveness.is_challenged(peer);
         let entry = match self.entry(peer) {
-            Some(entry) => Some(entry).filter(|_| is_in_doubt),
+            Some(entry) => is_in_doubt.then_some(entry),
             None => self.peers.last_entry(peer),
         };
         entry.is_some_and(|it| it.announcement.seq < seq)
