@@ -1,5 +1,5 @@
-// Listening to abort signals. Node.js 20 warns of a leak when a signal has more than ten listeners,
-// and `AbortSignal.any` leaks an entry per call in a long-lived signal.
+// Listening to abort signals. Node.js scans all listeners of a signal to add one, so a listener for
+// each waiting call would take quadratic time.
 
 /** Options of a call that waits. */
 export interface AbortOptions {
