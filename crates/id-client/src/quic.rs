@@ -1,4 +1,4 @@
-//! QUIC and TLS settings for cheap short connections. None of them affects interoperability.
+//! QUIC and TLS settings for cheap short connections. They work with any iroh endpoint.
 
 use std::sync::{Arc, LazyLock};
 
@@ -79,10 +79,14 @@ pub fn for_questions(transport: QuicTransportConfigBuilder) -> QuicTransportConf
 /// the cost of a short connection; merely listing it makes such a server send a
 /// `HelloRetryRequest`, which adds a round trip.
 ///
+/// It also omits the post-quantum key exchange of iroh's own presets, whose key share does not fit
+/// into one packet. A node reads the ALPN from the first packet to recognise knocks and misdirected
+/// dials, and limits the rate of attempts without one.
+///
 /// Pass it to [`iroh::endpoint::Builder::crypto_provider`]. That also applies to relay connections:
 /// see [`compatible_crypto_provider`].
 pub fn crypto_provider() -> Arc<CryptoProvider> {
-    /// iroh 1.4 seals its tokens with the first cipher suite, and panics unless its key has 32
+    /// iroh 1.7 seals its tokens with the first cipher suite, and panics unless its key has 32
     /// bytes. So AES-256 comes first, with QUIC disabled for that entry.
     static FOR_TOKENS: LazyLock<Option<Tls13CipherSuite>> = LazyLock::new(|| {
         let suite = ring::cipher_suite::TLS13_AES_256_GCM_SHA384.tls13()?;

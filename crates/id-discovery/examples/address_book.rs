@@ -6,8 +6,8 @@
 use std::env::args;
 
 use anyhow::{Context, Result};
-use id_discovery::{Discovery, Network, PeerRef, iroh};
-use iroh::{Endpoint, endpoint::presets, protocol::Router};
+use id_discovery::{Discovery, Network, PeerRef, Relay, iroh};
+use iroh::{Endpoint, protocol::Router};
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -15,7 +15,7 @@ async fn main() -> Result<()> {
     let (card, peers): (Vec<_>, Vec<_>) = args().skip(2).partition(|arg| arg.contains('='));
     let peers = PeerRef::parse_list(&peers.join(","))?;
 
-    let endpoint = Endpoint::bind(presets::Minimal).await?;
+    let endpoint = Endpoint::bind(Relay::Disabled).await?;
     let network = Network::derive("example address book", "what only its users know")?;
     let id = Discovery::builder(endpoint.clone(), network)
         .name(name)

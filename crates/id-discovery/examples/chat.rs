@@ -7,10 +7,10 @@ use std::env::args;
 
 use anyhow::{Context, Result};
 use id_discovery::{
-    Discovery, GossipEvent, Network, PeerEvent, PeerRef, Tags,
+    Discovery, GossipEvent, Network, PeerEvent, PeerRef, Relay, Tags,
     iroh::{
         Endpoint, EndpointId,
-        endpoint::{Connection, presets},
+        endpoint::Connection,
         protocol::{AcceptError, ProtocolHandler, Router},
     },
 };
@@ -25,8 +25,8 @@ async fn main() -> Result<()> {
     let name = args().nth(1).context("usage: chat NAME [TICKET]")?;
     let friends = PeerRef::parse_list(&args().skip(2).collect::<Vec<_>>().join(","))?;
 
-    // Enough for a local network. `presets::N0` adds relays, for peers anywhere.
-    let endpoint = Endpoint::bind(presets::Minimal).await?;
+    // Enough for a local network. `Relay::Default` adds relays, for peers anywhere.
+    let endpoint = Endpoint::bind(Relay::Disabled).await?;
     let network = Network::derive("example chat", "what only its users know")?;
     let id = Discovery::builder(endpoint.clone(), network)
         .name(&name)

@@ -11,10 +11,10 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use id_discovery::{
-    Discovery, Network, PeerEvent, PeerRef,
+    Discovery, Network, PeerEvent, PeerRef, Relay,
     iroh::{
         Endpoint, EndpointId,
-        endpoint::{Connection, presets},
+        endpoint::Connection,
         protocol::{AcceptError, ProtocolHandler, Router},
     },
 };
@@ -30,7 +30,7 @@ async fn main() -> Result<()> {
     let role = args().nth(1).context("usage: jobs work|count-primes [TICKET]")?;
     let peers = PeerRef::parse_list(&args().skip(2).collect::<Vec<_>>().join(","))?;
 
-    let endpoint = Endpoint::bind(presets::Minimal).await?;
+    let endpoint = Endpoint::bind(Relay::Disabled).await?;
     let network = Network::derive("example jobs", "what only its users know")?;
     let id = Discovery::builder(endpoint.clone(), network)
         .tags([("role", &role)])

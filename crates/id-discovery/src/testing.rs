@@ -33,6 +33,12 @@ pub(crate) async fn endpoint() -> Endpoint {
     bound.expect("a port is free")
 }
 
+/// Binds an endpoint to loopback, with iroh's own settings.
+pub(crate) async fn stock_endpoint() -> Endpoint {
+    let builder = Endpoint::builder(presets::Minimal).clear_ip_transports();
+    builder.bind_addr("127.0.0.1:0").expect("an address").bind().await.expect("a port is free")
+}
+
 /// Returns a current announcement without addresses.
 pub(crate) fn announcement(key: &SecretKey) -> SignedAnnouncement {
     announcement_with(key, |_| {})

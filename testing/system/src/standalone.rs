@@ -22,8 +22,8 @@ const PACKAGES: [&str; 3] = ["id-proto", "id-client", "id-discovery"];
 const EXAMPLES: [&str; 3] = ["chat", "jobs", "address_book"];
 /// How the examples make their endpoint, and how they do here: nothing of a test leaves this machine.
 const ENDPOINT: [&str; 2] = [
-    "Endpoint::bind(presets::Minimal).await?",
-    "Endpoint::builder(presets::Minimal).clear_ip_transports().bind_addr(\"127.0.0.1:0\")?.bind().await?",
+    "Endpoint::bind(Relay::Disabled).await?",
+    "Endpoint::builder(Relay::Disabled).clear_ip_transports().bind_addr(\"127.0.0.1:0\")?.bind().await?",
 ];
 
 /// Builds the examples outside the workspace, once with the packages that crates.io would get, once from git, and has

@@ -160,6 +160,11 @@ impl Discovery {
     /// - It receives the outer IPv4 address that a hub reports. Without that, the traffic between a
     ///   dual-stack node behind NAT and a peer with only IPv4 can stay on the hub.
     ///
+    /// It reads the ALPN from a caller's first packet, so bind endpoints with a preset of this
+    /// crate, or with [`crypto_provider`](crate::crypto_provider). Between endpoints with iroh's own
+    /// presets, it cannot do the last two tasks, and accepts 16 connections a second after a burst
+    /// of 256.
+    ///
     /// An application with a filter of its own should call this one first, and return any outcome
     /// other than `Accept`.
     pub fn incoming_filter(&self) -> IncomingFilter {

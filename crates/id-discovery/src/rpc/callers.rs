@@ -78,8 +78,9 @@ const MAX_TAG_WAITS: usize = 1024;
 /// node sees a few a second.
 const UNVALIDATED_RATE: Rate = Rate { burst: 64, gap: Duration::from_micros(15_625) };
 /// The rate limit for attempts without an ALPN in their first packet. Origin: each may cost 25 kB
-/// for 30 s, 12 MiB in total.
-const NO_ALPN_RATE: Rate = Rate { burst: 16, gap: Duration::from_micros(62_500) };
+/// for 30 s, 18 MiB in total. The burst serves a fleet of programs with iroh's own TLS settings that
+/// starts at once.
+const NO_ALPN_RATE: Rate = Rate { burst: 256, gap: Duration::from_micros(62_500) };
 
 /// A caller's origin, at the granularity that one party controls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -209,8 +210,9 @@ impl Callers {
 
     /// Returns whether to accept an attempt without an ALPN in its first packet.
     ///
-    /// The packet may be the first half of a long `ClientHello`. But if it is a close, the QUIC
-    /// stack keeps the connection for the whole idle timeout.
+    /// The packet may be the first half of a `ClientHello` with a post-quantum key share, which
+    /// iroh's own presets send. But if it is a close, the QUIC stack keeps the connection for the
+    /// whole idle timeout.
     pub(crate) fn accepts_without_alpn(&self, now: Instant) -> bool {
         self.lock().no_alpn.take(NO_ALPN_RATE, self.at(now))
     }
@@ -432,10 +434,10 @@ mod tests {
     #[test]
     fn attempts_without_alpn_are_rate_limited() {
         let (callers, start) = (with_limits(Limits::default()), Instant::now());
-        let n_heard = |now| (0..100).filter(|_| callers.accepts_without_alpn(now)).count();
+        let n_heard = |now| (0..1000).filter(|_| callers.accepts_without_alpn(now)).count();
         assert_eq!(n_heard(start), NO_ALPN_RATE.burst as usize);
         assert_eq!(n_heard(start + NO_ALPN_RATE.gap / 2), 0);
-        assert_eq!(n_heard(start + Duration::from_secs(1)), NO_ALPN_RATE.burst as usize);
+        assert_eq!(n_heard(start + Duration::from_secs(1)), 16);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 mod discover;
 mod explain;
 mod listing;
+mod post_quantum;
 mod reconcile;
 mod snapshot;
 
