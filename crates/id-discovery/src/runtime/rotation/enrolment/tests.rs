@@ -5,7 +5,6 @@ use id_proto::{
     roster::RosterId,
     version::META_ALPN,
 };
-use iroh::endpoint::presets;
 use tokio::time::Instant;
 
 use super::*;
@@ -14,8 +13,9 @@ use crate::testing::{announcement_with, id};
 const MINUTE: Duration = Duration::from_secs(60);
 
 async fn endpoint() -> Endpoint {
-    let builder = Endpoint::builder(presets::Minimal).alpns(vec![META_ALPN.to_vec()]);
-    builder.clear_ip_transports().bind_addr("127.0.0.1:0").unwrap().bind().await.unwrap()
+    let endpoint = crate::testing::endpoint().await;
+    endpoint.set_alpns(vec![META_ALPN.to_vec()]);
+    endpoint
 }
 
 fn search(peer: EndpointAddr) -> Search {
