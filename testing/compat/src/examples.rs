@@ -1,7 +1,7 @@
 //! The examples of the release, compiled as they were with today's libraries.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     env, fs,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
@@ -64,8 +64,8 @@ pub(super) struct Compiler {
     files: BTreeMap<String, PathBuf>,
     /// Names and ids of the dependencies of each package.
     dependencies: BTreeMap<String, Vec<(String, String)>>,
-    /// Where the dependencies of dependencies are.
-    dir: PathBuf,
+    /// Where the dependencies of dependencies are. Cargo gives each library a directory.
+    dirs: BTreeSet<PathBuf>,
 }
 
 impl Compiler {
@@ -75,10 +75,11 @@ impl Compiler {
         let messages =
             capture(build.args(["--lib", "--bins", "--examples", "--message-format", "json"]))?;
         let mut built: BTreeMap<String, (String, PathBuf)> = BTreeMap::new();
+        let mut dirs = BTreeSet::new();
         for message in messages.lines() {
-            let Some((package, library)) = library(&serde_json::from_str(message)?) else {
-                continue;
-            };
+            let message = serde_json::from_str(message)?;
+            dirs.extend(files(&message).filter_map(Path::parent).map(PathBuf::from));
+            let Some((package, library)) = library(&message) else { continue };
             // What build scripts and macros are made of is built apart, and optimised less (Cargo.toml).
             if built.get(&package).is_none_or(|held| held.0 < library.0) {
                 built.insert(package, library);
@@ -91,7 +92,7 @@ impl Compiler {
             programs: BTreeMap::new(),
             files: built.into_iter().map(|(package, (_, file))| (package, file)).collect(),
             dependencies: packages.iter().map(|it| (text(&it["id"]), dependencies(it))).collect(),
-            dir: project.target_dir().join("debug").join("deps"),
+            dirs,
         })
     }
 
@@ -114,7 +115,7 @@ impl Compiler {
         let itself = (package.replace('-', "_"), id.clone());
         let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
         rustc.args(["--edition", "2024", "--crate-type", "bin", "--cap-lints", "allow"]);
-        rustc.arg("-L").arg(format!("dependency={}", self.dir.display()));
+        rustc.args(self.dirs.iter().map(|dir| format!("-Ldependency={}", dir.display())));
         for (name, id) in self.dependencies[id].iter().chain([&itself]) {
             // Those for other systems aren't built.
             if let Some(file) = self.files.get(id) {
@@ -127,10 +128,14 @@ impl Compiler {
 
 /// The library that a message of cargo's is about: its package, how much it is optimised, and its file.
 fn library(message: &Value) -> Option<(String, (String, PathBuf))> {
-    let files = message["filenames"].as_array()?.iter().filter_map(Value::as_str);
-    let file = files.map(Path::new).find(|file| file.extension().is_some_and(|it| it == "rlib"))?;
+    let file = files(message).find(|file| file.extension().is_some_and(|it| it == "rlib"))?;
     let optimised = text(&message["profile"]["opt_level"]);
     Some((text(&message["package_id"]), (optimised, file.to_owned())))
+}
+
+/// Returns the files that a message of cargo's reports as built.
+fn files(message: &Value) -> impl Iterator<Item = &Path> {
+    message["filenames"].as_array().into_iter().flatten().filter_map(Value::as_str).map(Path::new)
 }
 
 fn dependencies(package: &Value) -> Vec<(String, String)> {
