@@ -37,7 +37,7 @@ impl Found {
                     entries.skip_current_dir();
                 }
                 Ok(entry) => self.add(&entry, folder, prefix),
-                Err(error) => self.faults.push(error.to_string()),
+                Err(error) => self.faults.push(describe(&error)),
             }
         }
     }
@@ -73,6 +73,15 @@ impl Found {
             "not a regular file"
         };
         self.left_out.push(format!("{}: {what}", path.display()));
+    }
+}
+
+/// Returns the path and the cause of `error`, whose own message omits the cause.
+fn describe(error: &walkdir::Error) -> String {
+    match (error.path(), error.io_error()) {
+        (Some(path), Some(cause)) => format!("{}: {cause}", path.display()),
+        (None, Some(cause)) => cause.to_string(),
+        (_, None) => error.to_string(),
     }
 }
 
@@ -124,6 +133,16 @@ mod tests {
         let mut through_link = Found::default();
         through_link.walk(&root.join("loop"), "");
         assert_eq!(through_link.files.len(), 3, "a named link is followed");
+    }
+
+    #[test]
+    fn read_error_names_its_cause() {
+        let home = tempfile::tempdir().unwrap();
+        let missing = home.path().join("photos");
+        let mut found = Found::default();
+        found.walk(&missing, "photos/");
+        let cause = fs::read_dir(&missing).unwrap_err();
+        assert_eq!(found.faults, [format!("{}: {cause}", missing.display())]);
     }
 
     #[test]
