@@ -46,7 +46,7 @@ const STALE_SECRET: &str = "the network refuses this client. Most likely its sec
 const UNUSED_HUBS: &str = "this endpoint cannot use the network's hubs, and so cannot reach members behind \
     NAT: bind it with the preset `&Target` or `&Hubs`";
 const UNUSED_RELAYS: &str = "this endpoint has hubs in place of the relays that peers announce, and so cannot \
-    reach them behind NAT: bind it with `presets::N0`, or with the network's relays";
+    reach them behind NAT: bind it with `presets::N0` and `crypto_provider()`, or with the network's relays";
 
 /// A node to query, and its network. Keep it between calls; clones share what it has learned.
 ///

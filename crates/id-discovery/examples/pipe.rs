@@ -1,7 +1,6 @@
 //! A pipe to another machine, by name: `pipe listen cellar`, and elsewhere `pipe connect cellar`
 use anyhow::{Context, Result, bail};
-use id_discovery::{Discovery, Network, iroh};
-use iroh::{Endpoint, endpoint::presets};
+use id_discovery::{Discovery, Network, Relay, iroh::Endpoint};
 use tokio::io::{copy, stdin, stdout};
 
 const PIPE: &[u8] = b"example/pipe/1";
@@ -10,7 +9,7 @@ const PIPE: &[u8] = b"example/pipe/1";
 async fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [role, name] = &args[..] else { bail!("usage: pipe listen|connect NAME") };
-    let endpoint = Endpoint::bind(presets::Minimal).await?;
+    let endpoint = Endpoint::bind(Relay::Disabled).await?;
     let network = Network::derive("example pipe", "what only its users know")?;
     let id = Discovery::builder(endpoint.clone(), network);
     let is_listener = role == "listen";

@@ -4,7 +4,7 @@
 
 use futures::TryStreamExt;
 use id_client::{
-    Client, Crawler,
+    Client, Crawler, compatible_crypto_provider,
     id_proto::{Invitation, Network, PeerAnnouncement, PeerRef},
     iroh::{Endpoint, EndpointAddr, RelayMap, RelayMode, RelayUrl, endpoint::presets},
 };
@@ -57,7 +57,8 @@ async fn prepare(
     let relay: RelayUrl = relay.parse()?;
     let seeds = ticket.addrs().iter().map(|node| node.clone().with_relay_url(relay.clone()));
     let relays = RelayMode::Custom(RelayMap::from(relay.clone()));
-    let endpoint = Endpoint::builder(presets::Minimal).relay_mode(relays).bind().await?;
+    let builder = Endpoint::builder(presets::Minimal).crypto_provider(compatible_crypto_provider());
+    let endpoint = builder.relay_mode(relays).bind().await?;
     Ok((endpoint, seeds.collect(), network))
 }
 
