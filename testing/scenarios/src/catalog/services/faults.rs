@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use id_harness::Signal;
+use id_harness::known_faults::KnownFaults;
 use id_testbed::{project::capture, usage::Usage};
 
 use super::{
@@ -49,9 +50,19 @@ pub(crate) fn slow_readers(world: &mut World) -> Result<Finding> {
         times.push(start.elapsed());
         sleep(Duration::from_millis(200));
     }
-    let n_slow = times.iter().filter(|it| it.as_millis() >= 100).count();
+    let known = KnownFaults::of("slow-readers");
+    let is_fault = |(index, time): &(usize, &Duration)| {
+        let result = match time.as_millis() {
+            ..100 => Ok(()),
+            100..400 => Err("delayed".to_owned()),
+            _ => Err("stalled".to_owned()),
+        };
+        known.judge(format!("round trip {}", index + 1), result).is_err()
+    };
+    let (n_slow, first) = (times.iter().enumerate().filter(is_fault).count(), times[0]);
     times.sort();
-    Ok(Finding::count(n_slow).noting(format!("median {:.1?}, worst {:.1?}", times[50], times[99])))
+    let note = format!("first {first:.1?}, median {:.1?}, worst {:.1?}", times[50], times[99]);
+    Ok(Finding::count(n_slow).noting(note))
 }
 
 /// Stalls 1,000 connections in both directions, and then exceeds the limit.
