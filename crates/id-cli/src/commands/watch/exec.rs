@@ -89,7 +89,7 @@ async fn run_command(command: &str, line: &[u8], event: &Value) -> Result<()> {
     let mut shell = shell(command);
     #[cfg(unix)]
     shell.stdout(inherit_if_open(io::stdout()).await).stderr(inherit_if_open(io::stderr()).await);
-    let mut group = Group::start(&mut shell).context("can't start a shell")?;
+    let mut group = Group::start(&mut shell).await.context("can't start a shell")?;
     let mut child =
         shell.envs(variables(event)).stdin(Stdio::piped()).spawn().context("can't start it")?;
     let mut stdin = child.stdin.take().context("it has no stdin")?;

@@ -3,13 +3,15 @@
 use std::{io, process::Stdio};
 
 use tokio::{
-    io::AsyncWriteExt,
+    io::{AsyncReadExt, AsyncWriteExt},
     process::{Child, Command},
 };
 
-/// The leader of the group waits for a line. The end of its input, which even SIGKILL of `watch`
-/// causes, makes it terminate the group. Origin of the 10 s for cleaning up: Docker's.
-const LEADER: &str = "trap '' TERM HUP; read -r _ && exit; kill -TERM 0; sleep 10; kill -KILL 0";
+/// The leader of the group prints a line once it runs, and then waits for one. The end of its input,
+/// which even SIGKILL of `watch` causes, makes it terminate the group. Origin of the 10 s for cleaning
+/// up: Docker's.
+const LEADER: &str =
+    "trap '' TERM HUP; echo; read -r _ && exit; kill -TERM 0; sleep 10; kill -KILL 0";
 
 /// The process group of one command. Dropping it ends the group. On Windows, only the command's own
 /// process is ended.
@@ -17,7 +19,7 @@ pub(super) struct Group(Option<Child>);
 
 impl Group {
     /// Starts a group, which `command` will join.
-    pub(super) fn start(command: &mut Command) -> io::Result<Self> {
+    pub(super) async fn start(command: &mut Command) -> io::Result<Self> {
         if cfg!(windows) {
             command.kill_on_drop(true);
             return Ok(Self(None));
@@ -26,11 +28,15 @@ impl Group {
         leader
             .args(["-c", LEADER])
             .stdin(Stdio::piped())
-            .stdout(Stdio::null())
+            .stdout(Stdio::piped())
             .stderr(Stdio::null());
         #[cfg(unix)]
         leader.process_group(0);
-        let leader = leader.spawn()?;
+        let mut leader = leader.spawn()?;
+        // Under qemu-user, `spawn` can return before the child has created its group.
+        if let Some(mut stdout) = leader.stdout.take() {
+            stdout.read_u8().await?;
+        }
         #[cfg(unix)]
         command.process_group(leader.id().unwrap_or_default().cast_signed());
         Ok(Self(Some(leader)))
