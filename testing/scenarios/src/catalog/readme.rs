@@ -68,7 +68,7 @@ pub(super) fn three_machines(world: &mut World) -> Result<Finding> {
     let is_changed = "id-cli peers --depth 0 --tag zone=eu --tag svc.ssh.port=22 | grep -q attic";
     let all_see_it = || [1, 3].iter().all(|host| run(*host, is_changed).is_ok());
     until("all see the change", || Ok(all_see_it()))?;
-    // The queries' own time does not count: in an emulator, it can exceed the whole bound.
+    // The queries' own time does not count: in an emulator, it takes most of the bound.
     let (change, queries) = (change.elapsed(), Instant::now());
     ensure!(all_see_it(), "a member has lost the change");
     let change = change.saturating_sub(queries.elapsed());

@@ -8,8 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::Signal;
-use id_harness::known_faults::KnownFaults;
+use id_harness::{Signal, known_faults::KnownFaults};
 use id_testbed::{project::capture, usage::Usage};
 
 use super::{
