@@ -21,7 +21,7 @@ mod tests;
 
 use id_proto::{DEFAULT_TOPIC, services::Principal};
 use id_render::{Document, Extras, sanitize};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use self::{
     handlers::{HTMX, ICON, SCRIPT, STYLE},
@@ -111,12 +111,12 @@ impl Context<'_> {
 }
 
 /// Renders the whole page.
-fn full(cx: &Context<'_>) -> Markup {
+fn full(cx: &Context<'_>) -> Html {
     frame(cx, Some(cx.view()), &html! { main { (peers(cx)) } })
 }
 
 /// Renders a document around `main`, which is the `current` view or a machine's page.
-fn frame(cx: &Context<'_>, current: Option<View>, main: &Markup) -> Markup {
+fn frame(cx: &Context<'_>, current: Option<View>, main: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -141,11 +141,11 @@ fn frame(cx: &Context<'_>, current: Option<View>, main: &Markup) -> Markup {
 }
 
 /// Renders the polled fragment: the title, the health, the summary and the tables.
-fn part(cx: &Context<'_>) -> Markup {
+fn part(cx: &Context<'_>) -> Html {
     html! { (title(cx)) (peers(cx)) }
 }
 
-fn peers(cx: &Context<'_>) -> Markup {
+fn peers(cx: &Context<'_>) -> Html {
     let found = Matches::of(cx);
     let columns = rows::Columns::of(cx);
     let poll_secs = if cx.document.peers.len() > SLOW_POLL_THRESHOLD { 2 } else { 1 };
@@ -179,7 +179,7 @@ fn peers(cx: &Context<'_>) -> Markup {
 }
 
 /// Renders a hint if there are no peers to show.
-fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
+fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Html {
     let (search, network) = (&found.query.search, &cx.document.header.network);
     let unfiltered = Query { search: Default::default(), ..found.query.clone() };
     html! {
@@ -203,12 +203,12 @@ fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
     }
 }
 
-fn title(cx: &Context<'_>) -> Markup {
+fn title(cx: &Context<'_>) -> Html {
     let counts = cx.document.presence_counts(cx.extras);
     html! { title { @if Trouble::of(cx).is_fault() { "✕ " } (counts) " · " (own_name(cx)) } }
 }
 
-fn header(cx: &Context<'_>, current: Option<View>) -> Markup {
+fn header(cx: &Context<'_>, current: Option<View>) -> Html {
     html! {
         header {
             @if current.is_some() { a.skip href="#peers" { "skip to the content" } }
@@ -223,7 +223,7 @@ fn header(cx: &Context<'_>, current: Option<View>) -> Markup {
     }
 }
 
-fn footer(cx: &Context<'_>) -> Markup {
+fn footer(cx: &Context<'_>) -> Html {
     let network = &cx.document.header.network;
     html! {
         footer {
@@ -246,7 +246,7 @@ fn footer(cx: &Context<'_>) -> Markup {
 }
 
 /// Renders the counts. Screen readers announce each change, so it contains no fast-changing values.
-fn summary(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
+fn summary(cx: &Context<'_>, found: &Matches<'_>) -> Html {
     let counts = cx.document.presence_counts(cx.extras);
     let n_all = cx.document.peers.len() + counts.gone;
     let n_revoked = cx.extras.absence.as_ref().map_or(0, |it| it.revoked.len());

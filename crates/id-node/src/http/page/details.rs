@@ -4,13 +4,13 @@ use id_render::{
     Peer, health_word, sanitize,
     text::{millis, number, short_id},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Context, PATH, frame, machine::Machine, rows, services::mark};
 use crate::http::events::PastEvent;
 
 /// Renders the page, or a hint if the machine is unknown.
-pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Markup {
+pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Html {
     let peer = cx.document.peers.iter().find(|it| it.node_id == node_id);
     let gone = cx.extras.absence.iter().flat_map(|it| it.all()).find(|it| it.node_id == node_id);
     let machine = peer.map(|it| Machine::present(it, cx.extras));
@@ -61,7 +61,7 @@ pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Mar
     frame(cx, None, &content)
 }
 
-fn connection(peer: &Peer, own: &str) -> Markup {
+fn connection(peer: &Peer, own: &str) -> Html {
     let introducer = match peer.via.first() {
         _ if peer.node_id == own => "this node",
         None => "-",

@@ -20,7 +20,7 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
-use maud::Markup;
+use maud::Html;
 
 /// The page's content security policy: same-origin resources only, nothing inline.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -90,7 +90,7 @@ fn version(node: &ServerState) -> String {
 async fn render_page(
     node: &Arc<ServerState>,
     query: Query,
-    render: impl FnOnce(&ServerState, &Context<'_>) -> Markup + Send + 'static,
+    render: impl FnOnce(&ServerState, &Context<'_>) -> Html + Send + 'static,
 ) -> Response {
     let started = Instant::now();
     let mut response = respond(node, "text/html; charset=utf-8", move |node| {

@@ -2,7 +2,7 @@
 
 use id_proto::services::Health;
 use id_render::{Peer, is_intermittent, sanitize};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     Context,
@@ -77,7 +77,7 @@ impl<'a> Trouble<'a> {
             || self.services.iter().any(|it| it.worst() != Health::Draining)
     }
 
-    pub(super) fn render(&self, cx: &Context<'_>) -> Markup {
+    pub(super) fn render(&self, cx: &Context<'_>) -> Html {
         let Self { standing, is_cut_off, hub_advice, lacks_dht, machines, services, refusing } =
             self;
         let verdict = |service: &Service<'_>| match service.is_down() {
@@ -150,7 +150,7 @@ impl<'a> Trouble<'a> {
 }
 
 /// Renders the services of which `word` is true, unless there are none.
-fn group(word: &str, services: &[&Service<'_>]) -> Markup {
+fn group(word: &str, services: &[&Service<'_>]) -> Html {
     html! {
         @if !services.is_empty() {
             p.unknown[word == OUT_OF_REACH] {
@@ -167,7 +167,7 @@ fn group(word: &str, services: &[&Service<'_>]) -> Markup {
 }
 
 /// Renders a message, with the commands that it has in backticks as code.
-pub(super) fn with_code(text: &str) -> Markup {
+pub(super) fn with_code(text: &str) -> Html {
     html! {
         bdi {
             @for (i, part) in sanitize::text(text).split('`').enumerate() {
@@ -177,7 +177,7 @@ pub(super) fn with_code(text: &str) -> Markup {
     }
 }
 
-fn rest(n: usize) -> Markup {
+fn rest(n: usize) -> Html {
     html! { @if n > N_NAMED { " and " (n - N_NAMED) " more" } }
 }
 

@@ -7,7 +7,7 @@ use id_render::{
     sanitize,
     text::{short_duration, short_id},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     Context, MAX_ROWS,
@@ -47,7 +47,7 @@ impl Members {
         role.unwrap_or("unlisted")
     }
 
-    pub(super) fn render(&self, cx: &Context<'_>) -> Markup {
+    pub(super) fn render(&self, cx: &Context<'_>) -> Html {
         let search = &cx.query.search;
         let mut found = self.rows(cx);
         found.retain(|it| {
@@ -108,7 +108,7 @@ impl Members {
         rows
     }
 
-    fn row(&self, row: &Row<'_>) -> Markup {
+    fn row(&self, row: &Row<'_>) -> Html {
         html! {
             tr role="row" {
                 th scope="row" role="rowheader" { (rows::name_link(&row.node_id, row.name)) }
@@ -121,7 +121,7 @@ impl Members {
     }
 
     /// Renders an invitation by its public key. The roster does not hold its secret.
-    fn invitation(&self, key: &PublicKey, invite: &Invite) -> Markup {
+    fn invitation(&self, key: &PublicKey, invite: &Invite) -> Html {
         html! {
             tr role="row" {
                 th scope="row" role="rowheader" { bdi { (sanitize::text(invite.name.as_deref().unwrap_or(UNKNOWN))) } }

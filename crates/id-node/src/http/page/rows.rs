@@ -1,7 +1,7 @@
 //! The tables of live and gone peers, and the parts that all tables share.
 
 use id_render::text::{number, short_id};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     Context, DETAILS_PATH, MAX_ROWS,
@@ -62,9 +62,9 @@ impl Columns {
 pub(super) fn table(
     id: &str,
     caption: &str,
-    headings: &Markup,
-    rows: impl IntoIterator<Item = Markup>,
-) -> Markup {
+    headings: &Html,
+    rows: impl IntoIterator<Item = Html>,
+) -> Html {
     let rows: Vec<_> = rows.into_iter().collect();
     html! {
         table #(id) role="table" {
@@ -75,12 +75,12 @@ pub(super) fn table(
     }
 }
 
-pub(super) fn headings(names: &[&str]) -> Markup {
+pub(super) fn headings(names: &[&str]) -> Html {
     html! { @for name in names { th scope="col" role="columnheader" { (name) } } }
 }
 
 /// Renders the table of live peers, unless none matches.
-pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> Markup {
+pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> Html {
     let rows = found.present().iter().map(|peer| {
         let machine = Machine::present(peer, cx.extras);
         let is_duplicate = found.names.get(machine.name.as_deref()) > 1;
@@ -95,7 +95,7 @@ pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -
 }
 
 /// Renders the table of gone peers, unless none matches.
-pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> Markup {
+pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> Html {
     let rows = found.gone().iter().map(|peer| {
         let machine = Machine::gone(peer, cx.extras);
         let is_reused = found.names.get(machine.name.as_deref()) > 0;
@@ -111,7 +111,7 @@ pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> M
     }
 }
 
-fn more_gone(found: &Matches<'_>) -> Markup {
+fn more_gone(found: &Matches<'_>) -> Html {
     let query = &found.query;
     let to = Query { all_gone: !query.all_gone, ..query.clone() };
     html! {
@@ -123,7 +123,7 @@ fn more_gone(found: &Matches<'_>) -> Markup {
 }
 
 /// Renders the pagination links, if there are several pages.
-pub(super) fn pages(found: &Matches<'_>) -> Markup {
+pub(super) fn pages(found: &Matches<'_>) -> Html {
     let (page, n_peers) = (found.query.page, found.n_present());
     let to = |page| Query { page, ..found.query.clone() };
     html! {
@@ -138,20 +138,20 @@ pub(super) fn pages(found: &Matches<'_>) -> Markup {
 }
 
 /// Renders the button that copies `node_id`, which needs the script.
-pub(super) fn copy(node_id: &str) -> Markup {
+pub(super) fn copy(node_id: &str) -> Html {
     html! { button.copy type="button" aria-label=(format_args!("copy node id {}", short_id(node_id))) {} }
 }
 
 /// Renders a link that htmx follows in place. It aborts earlier requests, whose responses could
 /// undo it.
-pub(super) fn link(to: &Query, id: &str, text: &str) -> Markup {
+pub(super) fn link(to: &Query, id: &str, text: &str) -> Html {
     let (url, part) = (to.url(), to.part_url());
     html! {
         a #{"to-" (id)} href=(url) hx-get=(part) hx-push-url=(url) hx-sync="#peers:replace" { (text) }
     }
 }
 
-fn heading(query: &Query, column: Column) -> Markup {
+fn heading(query: &Query, column: Column) -> Html {
     let sort = query.sort;
     let sorted = (sort.column == column).then(|| sort.direction.as_str());
     let to = Query { sort: sort.click(column), page: 0, ..query.clone() };
@@ -162,7 +162,7 @@ fn heading(query: &Query, column: Column) -> Markup {
 }
 
 /// Renders a machine. `warning` follows an ambiguous name.
-fn row(machine: &Machine<'_>, columns: Columns, is_own: bool, warning: Option<&str>) -> Markup {
+fn row(machine: &Machine<'_>, columns: Columns, is_own: bool, warning: Option<&str>) -> Html {
     // Omit the `+commit` suffix, which the machine's own page shows.
     let release = machine.version.as_deref().and_then(|it| it.split('+').next());
     html! {
@@ -198,12 +198,12 @@ pub(super) fn details_url(node_id: &str) -> String {
 }
 
 /// Renders a machine's name or short id, as a link to its page.
-pub(super) fn name_link(node_id: &str, name: Option<&str>) -> Markup {
+pub(super) fn name_link(node_id: &str, name: Option<&str>) -> Html {
     let name = machine::name(name);
     html! { a href=(details_url(node_id)) { bdi { (name.as_deref().unwrap_or(short_id(node_id))) } } }
 }
 
-pub(super) fn id_cell(node_id: &str) -> Markup {
+pub(super) fn id_cell(node_id: &str) -> Html {
     let (id, rest) = node_id.split_at(short_id(node_id).len());
     html! { td.node role="cell" { code { (id) span { (rest) } } (copy(node_id)) } }
 }

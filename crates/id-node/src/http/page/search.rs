@@ -1,7 +1,7 @@
 //! The search box and its matching.
 
 use id_render::{health_word, sanitize};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     PART_PATH, PATH,
@@ -80,7 +80,7 @@ fn matches_prefix(machine: &Machine<'_>, word: &str) -> bool {
 }
 
 /// Renders the search box. It is outside the polled fragment, so that polls don't disturb typing.
-pub(super) fn form(search: &Search) -> Markup {
+pub(super) fn form(search: &Search) -> Html {
     html! {
         form #search role="search" action=(PATH) hx-get=(PART_PATH) hx-trigger="input delay:200ms, submit"
             hx-target="#peers" hx-swap="outerHTML" hx-sync="#peers:replace" {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use id_proto::services::{Health, Offer, ServiceName};
 use id_render::{Document, Extras, add_last_hosts, health_symbol, health_word, sanitize};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Context, machine::services_of, rows, search::Search};
 
@@ -92,7 +92,7 @@ impl<'a> Services<'a> {
         &self.0
     }
 
-    pub(super) fn render(&self, cx: &Context<'_>) -> Markup {
+    pub(super) fn render(&self, cx: &Context<'_>) -> Html {
         let search = &cx.query.search;
         let found: Vec<_> = self.0.iter().filter(|it| it.is_found(search)).collect();
         let headings = rows::headings(&["service", "up", "instances", "reach it at localhost"]);
@@ -147,7 +147,7 @@ impl Service<'_> {
         search.finds_in(texts.flatten().chain([&*self.name.to_string()]))
     }
 
-    fn row(&self, cx: &Context<'_>) -> Markup {
+    fn row(&self, cx: &Context<'_>) -> Html {
         // Without `--on`, each connection would go to a random machine, which is wrong for ssh.
         let is_up = |it: &&Instance<'_>| it.health == Health::Up;
         let chosen = self.instances.iter().find(is_up).unwrap_or(&self.instances[0]);
@@ -184,7 +184,7 @@ impl Instance<'_> {
 }
 
 /// Renders `text` with the symbol and colour of a health, which screen readers get as a word.
-pub(super) fn mark(health: Health, is_unchecked: bool, text: &Markup) -> Markup {
+pub(super) fn mark(health: Health, is_unchecked: bool, text: &Html) -> Html {
     let word = health_word(health, is_unchecked);
     let symbol = if word == health.as_str() { health_symbol(health) } else { "?" };
     html! {
