@@ -109,6 +109,11 @@ impl Browser {
         Ok(self.driver.session.refresh().await?)
     }
 
+    /// Presses the back button.
+    pub(crate) async fn back(&self) -> Result<()> {
+        Ok(self.driver.session.back().await?)
+    }
+
     pub(crate) async fn resize(&self, window: Window) -> Result<()> {
         let (width, height) = window.size();
         self.resize_to(width, height).await
@@ -237,6 +242,12 @@ impl Browser {
         ensure!(logged.is_empty(), "in the console: {logged:#?}");
         let stopped: Vec<String> = self.ask("window.stopped ?? ['nobody watched']").await?;
         ensure!(stopped.is_empty(), "stopped by the policy: {stopped:#?}");
+        Ok(())
+    }
+
+    /// Discards the console's entries, after a story that has caused errors on purpose.
+    pub(crate) async fn clear_console(&self) -> Result<()> {
+        self.driver.session.browser_log().await?;
         Ok(())
     }
 

@@ -45,8 +45,8 @@ const MEASURED: &str = "await (async () => { \
 
 /// A poll, from its answer on: two frames later the new table was drawn.
 const POLLED: &str = "await new Promise((done) => { let answered; \
-    addEventListener('htmx:beforeSwap', () => { answered = performance.now(); }, { once: true }); \
-    addEventListener('htmx:afterSettle', () => requestAnimationFrame(() => requestAnimationFrame(() => { \
+    addEventListener('htmx:after:request', () => { answered = performance.now(); }, { capture: true }); \
+    addEventListener('htmx:after:swap', () => requestAnimationFrame(() => requestAnimationFrame(() => { \
     const polls = performance.getEntriesByType('resource').filter(({ name }) => name.includes('/peers/part')); \
     const server = polls.at(-1).serverTiming.reduce((sum, { duration }) => sum + duration, 0); \
     done([performance.now() - answered, server]); })), { once: true }); \

@@ -33,7 +33,7 @@ struct Cli {
     /// Where the example page of `id-client` was built; without it, its story is skipped
     #[arg(long)]
     crawler: Option<PathBuf>,
-    /// The nginx program, for the story `events`
+    /// The nginx program, for the stories `outages` and `events`
     #[arg(long)]
     nginx: Option<PathBuf>,
     /// Length of the quiet period in the story `events`

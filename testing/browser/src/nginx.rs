@@ -49,11 +49,17 @@ impl Nginx {
         Ok(nginx)
     }
 
-    /// Kills nginx, which cuts its connections, and waits until a new one listens.
-    pub(crate) async fn restart(&mut self) -> Result<()> {
+    /// Kills nginx, which cuts its connections.
+    pub(crate) async fn stop(&mut self) -> Result<()> {
         if let Some(mut process) = self.process.take() {
             process.kill().await?;
         }
+        Ok(())
+    }
+
+    /// Stops nginx, and waits until a new one listens.
+    pub(crate) async fn restart(&mut self) -> Result<()> {
+        self.stop().await?;
         let mut command = Command::new(&self.program);
         command.arg("-p").arg(self.dir.path()).args(["-c", "nginx.conf", "-e", "error.log"]);
         let process = command.stdin(Stdio::null()).kill_on_drop(true).spawn();

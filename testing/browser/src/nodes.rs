@@ -2,6 +2,7 @@
 
 use std::{
     fs::File,
+    net::SocketAddr,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -49,6 +50,13 @@ pub(crate) struct Node {
     pub(crate) url: String,
     ticket: String,
     program: Program,
+}
+
+impl Node {
+    /// Returns the address of its HTTP server.
+    pub(crate) fn http_addr(&self) -> Result<SocketAddr> {
+        Ok(self.url.split('/').nth(2).context("invalid URL")?.parse()?)
+    }
 }
 
 impl Nodes {

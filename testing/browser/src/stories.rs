@@ -11,6 +11,7 @@ mod hostile;
 mod keyboard;
 mod missing;
 mod names;
+mod outages;
 mod plain;
 
 use std::{
@@ -47,6 +48,7 @@ enum Story {
     Names,
     Hostile,
     Keyboard,
+    Outages,
     Plain,
     All,
     Crowds,
@@ -55,7 +57,7 @@ enum Story {
 }
 
 impl Story {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Alone,
         Self::Comings,
         Self::Missing,
@@ -63,6 +65,7 @@ impl Story {
         Self::Names,
         Self::Hostile,
         Self::Keyboard,
+        Self::Outages,
         Self::Plain,
         Self::All,
         Self::Crowds,
@@ -80,6 +83,7 @@ impl Story {
             Self::Names => "names",
             Self::Hostile => "hostile",
             Self::Keyboard => "keyboard",
+            Self::Outages => "outages",
             Self::Plain => "plain",
             Self::All => "all",
             Self::Crowds => "crowds",
@@ -98,6 +102,7 @@ impl Story {
             Self::Names => names::tell(stage).await,
             Self::Hostile => hostile::tell(stage).await,
             Self::Keyboard => keyboard::tell(stage).await,
+            Self::Outages => outages::tell(stage).await,
             Self::Plain => plain::tell(stage).await,
             Self::All => all::tell(stage).await,
             Self::Crowds => crowds::tell(stage).await,

@@ -54,10 +54,10 @@ const MAX_ROWS: usize = 10_000;
 /// such a network changes all the time, and a browser takes 0.1 s to replace 1,000 rows.
 const SLOW_POLL_THRESHOLD: usize = 1000;
 
-/// Disables the htmx features that the content security policy forbids (eval, inline styles,
-/// fetched scripts), and its history cache, which would store megabytes. The settle delay is 0,
-/// because a click during it would load the whole page.
-const HTMX_CONFIG: &str = r#"{"allowEval":false,"allowScriptTags":false,"includeIndicatorStyles":false,"historyCacheSize":0,"refreshOnHistoryMiss":true,"selfRequestsOnly":true,"defaultSettleDelay":0}"#;
+/// The browser's back button reloads the page, and htmx adds no styles. The settle delay is 0, because
+/// a click during it would load the whole page.
+const HTMX_CONFIG: &str =
+    r#"{"history":"reload","includeIndicatorCSS":false,"defaultSettleDelay":0}"#;
 
 /// The input for rendering the page.
 #[derive(Debug, Clone, Copy)]
@@ -151,8 +151,9 @@ fn peers(cx: &Context<'_>) -> Html {
     let poll_secs = if cx.document.peers.len() > SLOW_POLL_THRESHOLD { 2 } else { 1 };
     html! {
         // Every request from this section includes the current text of the search box.
-        section #peers tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url()) hx-include="#q"
-            hx-trigger=(format_args!("every {poll_secs}s, refresh")) hx-target="this" hx-swap="outerHTML" hx-sync="this:drop"
+        section #peers tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url())
+            hx-trigger=(format_args!("every {poll_secs}s, refresh")) hx-sync="this:drop"
+            hx-include:inherited="#q" hx-target:inherited="#peers" hx-swap:inherited="outerHTML"
             data-url=(found.query.url()) data-version=(cx.version) data-columns=(columns.names()) {
             (Trouble::of(cx).render(cx))
             (summary(cx, &found))

@@ -20,7 +20,7 @@ const NODES: [(&str, &[&str]); 6] = [
 
 const N_GONE: &str = "document.querySelectorAll('#gone tbody tr').length";
 /// Clicks a heading of the next table, at the first moment at which a reader could.
-const SORT_NEXT_TABLE: &str = "addEventListener('htmx:afterSwap', () => \
+const SORT_NEXT_TABLE: &str = "addEventListener('htmx:after:swap', () => \
     setTimeout(() => document.querySelector('#to-node').click()), { once: true });";
 
 pub(super) async fn tell(stage: &Stage) -> Result<String> {

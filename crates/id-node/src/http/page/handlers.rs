@@ -153,10 +153,10 @@ pub(super) static STYLE: LazyLock<Asset> = LazyLock::new(|| {
 pub(super) static SCRIPT: LazyLock<Asset> =
     LazyLock::new(|| Asset::new("peers", "js", JAVASCRIPT, include_bytes!("static/peers.js")));
 
-/// <https://htmx.org> 2.0.11 (0BSD), which polls the table: the unmodified `dist/htmx.min.js` of
+/// <https://htmx.org> 4.0.2 (0BSD), which polls the table: the unmodified `dist/htmx.min.js` of
 /// its npm package.
 pub(super) static HTMX: LazyLock<Asset> = LazyLock::new(|| {
-    Asset::new("htmx", "js", JAVASCRIPT, include_bytes!("static/htmx-2.0.11.min.js"))
+    Asset::new("htmx", "js", JAVASCRIPT, include_bytes!("static/htmx-4.0.2.min.js"))
 });
 
 /// The favicon.
@@ -209,8 +209,8 @@ mod assets_tests {
 
     #[test]
     fn htmx_matches_upstream_hash() {
-        // `sha256sum dist/htmx.min.js` of npm's htmx.org 2.0.11.
-        const RELEASED: &str = "d6fdc75f204e6bdefa99b69bf1e6d4ac69b8a364f77929f45c13476b4000f717";
+        // `sha256sum dist/htmx.min.js` of npm's htmx.org 4.0.2.
+        const RELEASED: &str = "fd25ba3fe5e44768756f23862a6daa4f928192199a121e825e882e719bc8aabd";
         let hash = Sha256::digest(HTMX.bytes);
         let hex: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, RELEASED);

@@ -65,15 +65,23 @@
   document.addEventListener("visibilitychange", () => {
     if (!document.hidden && !paused) refresh();
   });
-  document.addEventListener("htmx:beforeRequest", (event) => {
-    const isPoll = event.detail.elt === byId("peers");
-    if (isPoll && (paused || document.hidden)) event.preventDefault();
-  });
 
   // A poll names the version that is shown, and gets no content while that is current.
   document.addEventListener("refresh", () => (byId("peers").dataset.version = ""), true);
-  document.addEventListener("htmx:configRequest", ({ detail }) => {
-    if (detail.elt === byId("peers")) detail.parameters.v = detail.elt.dataset.version;
+  document.addEventListener("htmx:config:request", (event) => {
+    const { sourceElement, request } = event.detail.ctx;
+    if (sourceElement !== byId("peers")) return;
+    if (paused || document.hidden) event.preventDefault();
+    request.body.set("v", sourceElement.dataset.version);
+  });
+
+  // The page's URL can have a user and password, for a proxy. `fetch` then refuses relative URLs, and
+  // htmx fails to mark the history's entry as its own.
+  document.addEventListener("htmx:before:request", ({ detail: { ctx } }) => {
+    ctx.request.action = new URL(ctx.request.action, location.origin).href;
+  });
+  document.addEventListener("htmx:before:swap", () => {
+    if (!history.state?.htmx) history.replaceState({ htmx: true }, "");
   });
 
   // htmx restores the focus by id, but rows have none: thousands of ids would be slow.
@@ -88,13 +96,12 @@
   let rows = "";
   let top = 0;
 
-  const takeRowsOut = (detail) => {
-    const html = detail.serverResponse;
+  const takeRowsOut = (ctx) => {
+    const html = ctx.text;
     const table = html.lastIndexOf("<table");
     const [from, to] = table < 0 ? [0, 0] : [html.indexOf("<tbody", table), html.indexOf("</table>", table)];
     rows = html.slice(from, to);
-    detail.serverResponse = html.slice(0, from) + html.slice(to);
-    lastTable()?.querySelectorAll("tbody").forEach((group) => group.remove());
+    ctx.text = html.slice(0, from) + html.slice(to);
   };
 
   const putRowsIn = () => {
@@ -116,29 +123,34 @@
     if (row) stops(row.closest("tr")).at(focused.stop)?.focus({ preventScroll: true });
   };
 
-  document.addEventListener("htmx:beforeSwap", ({ detail }) => {
-    if (!detail.isError) document.body.classList.remove("silent");
-    if (!detail.shouldSwap) return;
+  const lost = () => {
+    document.body.classList.add("silent");
+    say("no response from the node");
+  };
+  document.addEventListener("htmx:error", lost);
+
+  // htmx would swap in any response, such as a proxy's error page.
+  document.addEventListener("htmx:after:request", (event) => {
+    const { ctx } = event.detail;
+    if (ctx.response.raw.ok) document.body.classList.remove("silent");
+    else lost();
+    if (ctx.response.status === 200) takeRowsOut(ctx);
+    else event.preventDefault();
+  });
+
+  document.addEventListener("htmx:before:swap", () => {
     const row = document.activeElement?.closest("tbody tr");
     const code = row?.querySelector("code");
     focused = code ? { id: code.textContent, stop: stops(row).indexOf(document.activeElement) } : null;
     top = scrollY;
-    takeRowsOut(detail);
+    lastTable()?.querySelectorAll("tbody").forEach((group) => group.remove());
   });
 
-  document.addEventListener("htmx:afterSwap", () => {
+  document.addEventListener("htmx:after:swap", () => {
     putRowsIn();
     keepFocus();
     keepAddress();
     showPause();
     if (news() !== summary) say((summary = news()));
   });
-
-  const lost = () => {
-    document.body.classList.add("silent");
-    say("no response from the node");
-  };
-  document.addEventListener("htmx:sendError", lost);
-  document.addEventListener("htmx:responseError", lost);
-  document.addEventListener("htmx:timeout", lost);
 })();
