@@ -46,6 +46,7 @@ pub(crate) enum Scripts {
 pub(crate) enum Key {
     Tab,
     Enter,
+    ControlEnter,
 }
 
 #[derive(Debug)]
@@ -114,6 +115,21 @@ impl Browser {
         Ok(self.driver.session.back().await?)
     }
 
+    /// Waits until the page has opened another tab, and closes that.
+    pub(crate) async fn close_new_tab(&self) -> Result<()> {
+        let (session, started) = (&self.driver.session, Instant::now());
+        let own = session.window().await?;
+        loop {
+            if let Some(tab) = session.windows().await?.into_iter().find(|it| *it != own) {
+                session.switch_to_window(tab).await?;
+                session.close_window().await?;
+                return Ok(session.switch_to_window(own).await?);
+            }
+            ensure!(started.elapsed() < LIMIT, "no tab has opened within {LIMIT:?}");
+            tokio::time::sleep(REST).await;
+        }
+    }
+
     pub(crate) async fn resize(&self, window: Window) -> Result<()> {
         let (width, height) = window.size();
         self.resize_to(width, height).await
@@ -146,13 +162,17 @@ impl Browser {
 
     /// Presses a key, as a keyboard would.
     pub(crate) async fn press(&self, key: Key) -> Result<()> {
-        let (name, code, text) = match key {
-            Key::Tab => ("Tab", 9, None),
-            Key::Enter => ("Enter", 13, Some("\r")),
+        /// The bit of Ctrl among the DevTools protocol's modifiers.
+        const CONTROL: u8 = 2;
+        let (name, code, text, modifiers) = match key {
+            Key::Tab => ("Tab", 9, None, 0),
+            Key::Enter => ("Enter", 13, Some("\r"), 0),
+            Key::ControlEnter => ("Enter", 13, None, CONTROL),
         };
         for kind in ["keyDown", "keyUp"] {
             let mut event =
                 json!({ "type": kind, "key": name, "code": name, "windowsVirtualKeyCode": code });
+            event["modifiers"] = modifiers.into();
             if let Some(text) = text.filter(|_| kind == "keyDown") {
                 event["text"] = text.into();
             }

@@ -17,6 +17,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     browser.open(&crowd.url).await?;
     let n_stops = check_tab_order(browser).await?;
     check_sorting(browser).await?;
+    check_new_tab(browser).await?;
     check_copying(browser, &crowd.url).await?;
     check_focus_after_refresh(browser).await?;
     check_details_page(browser).await?;
@@ -68,6 +69,13 @@ async fn check_sorting(browser: &Browser) -> Result<()> {
     browser.reload().await?;
     let kept = "document.querySelector('th.node')?.getAttribute('aria-sort') === 'descending'";
     browser.expect("the same after a reload", kept).await
+}
+
+/// Checks that Ctrl-Enter opens the focused link in a new tab, as Ctrl-click does.
+async fn check_new_tab(browser: &Browser) -> Result<()> {
+    browser.ask::<bool>("(document.querySelector('#to-name').focus(), true)").await?;
+    browser.press(Key::ControlEnter).await?;
+    browser.close_new_tab().await
 }
 
 async fn check_copying(browser: &Browser, url: &str) -> Result<()> {

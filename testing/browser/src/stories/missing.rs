@@ -41,7 +41,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     stays_found(browser).await?;
     browser.leave().await?;
     let secs = gone.as_secs_f64();
-    Ok(format!("a crash was seen after {secs:.1} s; found by address and tag, also afterwards"))
+    Ok(format!("two crashes were seen after {secs:.1} s; found by address and tag, also later"))
 }
 
 /// Without scrolling, whatever the window.

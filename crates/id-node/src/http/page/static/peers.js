@@ -61,6 +61,13 @@
   // A machine's page has nothing to poll.
   if (!byId("peers")) return;
 
+  // htmx would cancel a click that opens a link in a new tab or window, and then ignore it.
+  const keepFromHtmx = (event) => {
+    const hasModifier = event.ctrlKey || event.metaKey || event.shiftKey;
+    if (hasModifier && event.target.closest("a[hx-get]")) event.stopPropagation();
+  };
+  document.addEventListener("click", keepFromHtmx, true);
+
   // A hidden page does not poll.
   document.addEventListener("visibilitychange", () => {
     if (!document.hidden && !paused) refresh();
@@ -116,6 +123,11 @@
     const url = byId("peers").dataset.url;
     if (location.pathname + location.search !== url) history.replaceState({ htmx: true }, "", url);
   };
+
+  // Going back from the skip link's fragment needs no reload.
+  document.addEventListener("htmx:before:history:restore", (event) => {
+    if (event.detail.path === byId("peers").dataset.url) event.preventDefault();
+  });
 
   const keepFocus = () => {
     const codes = focused ? [...document.querySelectorAll("tbody code")] : [];
