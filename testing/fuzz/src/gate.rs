@@ -111,6 +111,12 @@ fn announcement_in(event: &Event<'_>) -> Option<SignedAnnouncement> {
     unverified.verify().ok()
 }
 
+/// Returns the valid leave that a gossip message carries, if any.
+fn leave_in(message: &[u8]) -> Option<Leave> {
+    let GossipMessage::Leave(leave) = GossipMessage::decode(message).ok()? else { return None };
+    leave.verify().ok().as_deref().cloned()
+}
+
 /// What happens, read from bytes. Where there are none left, zeros.
 struct Script<'a>(&'a [u8]);
 
@@ -209,6 +215,8 @@ struct World {
     now: Now,
     /// The sequence number that each peer in the table was learned with.
     held: BTreeMap<PublicKey, u64>,
+    /// The valid leaves that the node has received.
+    leaves: Vec<Leave>,
     own_seq: u64,
     reserved: u64,
     /// The sequence number of the announcement being handled, if it has the node's own key.
@@ -234,6 +242,7 @@ impl World {
             me: KEYS[0].public(),
             now,
             held: BTreeMap::new(),
+            leaves: Vec::new(),
             own_seq: 0,
             reserved: 0,
             duplicate_seq: None,
@@ -246,6 +255,7 @@ impl World {
 
     fn gossip(&mut self, message: &[u8], from: PublicKey) {
         let is_leave = matches!(GossipMessage::decode(message), Ok(GossipMessage::Leave(_)));
+        self.leaves.extend(leave_in(message));
         let n_counted = self.handle(Event::Gossip { message, from });
         assert!(n_counted == 1 || is_leave && n_counted == 0, "{n_counted} counted");
     }
@@ -340,8 +350,12 @@ impl World {
             return assert!(author == self.me && subject != self.me);
         }
         assert!(message.len() <= MAX_GOSSIP_LEN);
-        let Ok(GossipMessage::Announce(said)) = GossipMessage::decode(message) else {
-            panic!("something else than an announcement is said")
+        if let Some(leave) = leave_in(message) {
+            return self.check_repeated_leave(&leave);
+        }
+        let said = match GossipMessage::decode(message) {
+            Ok(GossipMessage::Announce(said)) => said,
+            other => panic!("unexpected broadcast: {other:?}"),
         };
         let said = said.verify().expect("its author has signed it");
         // A node that yields to a duplicate answers with an outdated beacon, which replaces no entry.
@@ -350,6 +364,14 @@ impl World {
             assert!(said.seq > self.own_seq && said.seq <= self.reserved);
             self.own_seq = said.seq;
         }
+    }
+
+    /// Checks that the node repeats only a leave that it has received, of a peer that has not returned.
+    fn check_repeated_leave(&self, leave: &Leave) {
+        assert!(self.leaves.contains(leave), "{leave:?} was never received");
+        assert_ne!(leave.node_id, self.me);
+        assert_eq!(leave.network_tag, Network::public().tag());
+        assert_eq!(self.held.get(&leave.node_id), None, "the author of {leave:?} is listed");
     }
 
     /// Nobody's word leads to our own machine or site.
