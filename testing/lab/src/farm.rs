@@ -15,8 +15,8 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use id_client::{crypto_provider, transport_config};
 use id_proto::{
-    About, ErrorCode, MetaMessage, MetaRequest, MetaResponse, Network, PeerAnnouncement, PeerEntry,
-    PeersPage, SignedAnnouncement, Source, WhoamiResponse,
+    About, ErrorCode, Network, PeerAnnouncement, PeerEntry, PeersPage, RpcRequest, RpcResponse,
+    SignedAnnouncement, SnapshotItem, SnapshotRequest, Source, StatusReport, WhoamiResponse,
     iroh_base::{SecretKey, TransportAddr},
     version::META_ALPN,
 };
@@ -24,6 +24,7 @@ use iroh::{
     Endpoint, RelayMode,
     endpoint::{PortmapperConfig, presets},
 };
+use irpc::channel::{SendError, mpsc};
 use irpc_iroh::IncomingRemoteConnection;
 use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
@@ -33,6 +34,8 @@ const N_SILENT_SOCKETS: usize = 16;
 /// How often a peer promises to announce itself, in seconds: so rarely that nothing gets old while it is
 /// measured.
 const INTERVAL_SECS: u32 = 86_400;
+
+type Message = <RpcRequest as irpc::Service>::Message;
 
 /// What stands in the farm.
 #[derive(Debug, Args)]
@@ -220,8 +223,9 @@ fn announce(key: &SecretKey, at: SocketAddr, when: Duration) -> Result<SignedAnn
 /// What a peer answers with.
 #[derive(Debug)]
 struct Table {
-    about: MetaResponse,
-    pages: Vec<MetaResponse>,
+    about: RpcResponse,
+    status: StatusReport,
+    pages: Vec<RpcResponse>,
 }
 
 impl Table {
@@ -236,12 +240,43 @@ impl Table {
             table_size: entries.len() as u64 - 1,
             announcement: own.clone(),
         };
-        let about = WhoamiResponse { protocol_versions: vec![1], about: Some(about.encode()) };
-        Self { about: MetaResponse::Whoami(about), pages: pages(&entries) }
+        let status = StatusReport {
+            uptime_secs: 0,
+            table_size: about.table_size,
+            neighbours: Vec::new(),
+            isolated: false,
+            channels: Vec::new(),
+            counters: Vec::new(),
+        };
+        let about = WhoamiResponse { protocol_versions: vec![1, 14], about: Some(about.encode()) };
+        Self { about: RpcResponse::Whoami(about), status, pages: pages(&entries) }
+    }
+
+    async fn send(&self, to: &mpsc::Sender<RpcResponse>) -> Result<(), SendError> {
+        for page in &self.pages {
+            to.send(page.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Unlike a node, it ignores `held` and sends all entries. No two tables of a farm are alike, so
+    /// a crawl rarely holds a whole part of one.
+    async fn send_snapshot(
+        &self,
+        request: &SnapshotRequest,
+        to: &mpsc::Sender<RpcResponse>,
+    ) -> Result<(), SendError> {
+        let mut preface = PeersPage::default();
+        if request.wants_status {
+            let status = SnapshotItem::Status(&self.status.encode()).encode();
+            assert!(preface.push(&status), "a status fits into a page");
+        }
+        to.send(RpcResponse::Peers(preface)).await?;
+        self.send(to).await
     }
 }
 
-fn pages(entries: &[SignedAnnouncement]) -> Vec<MetaResponse> {
+fn pages(entries: &[SignedAnnouncement]) -> Vec<RpcResponse> {
     let mut pages = Vec::new();
     let mut page = PeersPage::default();
     for (n, announcement) in entries.iter().enumerate() {
@@ -259,7 +294,7 @@ fn pages(entries: &[SignedAnnouncement]) -> Vec<MetaResponse> {
         }
     }
     pages.push(page);
-    pages.into_iter().map(MetaResponse::Peers).collect()
+    pages.into_iter().map(RpcResponse::Peers).collect()
 }
 
 /// Like a node of ours, unless it `is_stock`: only what lasts is given more than a question needs.
@@ -285,19 +320,13 @@ async fn serve(endpoint: Endpoint, table: Arc<Table>, is_stock: bool) {
 
 /// Answers until the caller hangs up.
 async fn answer(connection: &impl IncomingRemoteConnection, table: &Table) {
-    let refusal = || MetaResponse::error(ErrorCode::Unsupported, "a farm doesn't know");
-    while let Ok(Some(message)) = irpc_iroh::read_request::<MetaRequest>(connection).await {
+    let refusal = || RpcResponse::error(ErrorCode::Unsupported, "a farm doesn't know");
+    while let Ok(Some(message)) = irpc_iroh::read_request::<RpcRequest>(connection).await {
         // Whoever doesn't wait for the answer misses it.
         let _ = match message {
-            MetaMessage::Whoami(request) => request.tx.send(table.about.clone()).await,
-            MetaMessage::ListPeers(request) => {
-                for page in &table.pages {
-                    if request.tx.send(page.clone()).await.is_err() {
-                        break;
-                    }
-                }
-                Ok(())
-            }
+            Message::Whoami(request) => request.tx.send(table.about.clone()).await,
+            Message::ListPeers(request) => table.send(&request.tx).await,
+            Message::Snapshot(request) => table.send_snapshot(&request.inner, &request.tx).await,
             other => other.refuse(refusal()).await,
         };
     }
@@ -306,6 +335,8 @@ async fn answer(connection: &impl IncomingRemoteConnection, table: &Table) {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+
+    use id_client::Crawler;
 
     use super::*;
 
@@ -328,7 +359,7 @@ mod tests {
 
     fn named(table: &Table) -> Vec<[u8; 32]> {
         let pages = table.pages.iter().map(|page| match page {
-            MetaResponse::Peers(page) => page,
+            RpcResponse::Peers(page) => page,
             other => panic!("{other:?}"),
         });
         let items: Vec<_> = pages.flat_map(PeersPage::items).map(Result::unwrap).collect();
@@ -386,9 +417,29 @@ mod tests {
         let caller = bind(key("caller", 0), (HERE, 0).into(), false).await.unwrap();
         let connection = caller.connect(addr, META_ALPN).await.unwrap();
         let client =
-            irpc::Client::<MetaRequest>::boxed(irpc_iroh::IrohRemoteConnection::new(connection));
+            irpc::Client::<RpcRequest>::boxed(irpc_iroh::IrohRemoteConnection::new(connection));
         let answer = client.rpc(id_proto::WhoamiRequest { proof: None }).await.unwrap();
-        assert!(matches!(answer, MetaResponse::Whoami(_)), "{answer:?}");
+        assert!(matches!(answer, RpcResponse::Whoami(_)), "{answer:?}");
+        caller.close().await;
+        serving.abort();
+    }
+
+    /// Otherwise the benchmarks would measure the second dial with which a crawl falls back.
+    #[tokio::test]
+    async fn a_crawl_needs_only_one_connection_to_a_peer() {
+        let farm = Farm { peers: 1, silent: 0, named: 1, alone: 0, ..farm() };
+        let server = bind(key("answers", 0), (HERE, 0).into(), false).await.unwrap();
+        let everybody = farm.everybody(&[bound(&server).unwrap()], &[]).unwrap();
+        let table = farm.table(0, &everybody, &[]).unwrap();
+        let caller = bind(key("caller", 0), (HERE, 0).into(), false).await.unwrap();
+        let crawl =
+            Crawler::builder(caller.clone()).seeds([server.addr()]).with_reports(None).start();
+        let listener = server.clone();
+        let serving = tokio::spawn(async move {
+            let connection = listener.accept().await.unwrap().await.unwrap();
+            answer(&connection, &table).await;
+        });
+        assert_eq!(crawl.run().await.summary().answered, 1);
         caller.close().await;
         serving.abort();
     }
