@@ -24,7 +24,7 @@ const INITIAL_MTU: u16 = 1232;
 /// Send and receive window of a connection, in bytes. Origin: 5 MB/s over 100 ms; 1,000 callers
 /// that do not read then hold 0.5 GB instead of 10.
 const WINDOW: u32 = 512 * 1024;
-/// Receive window for responses, in bytes. Origin: QUIC's usual 12.5 MB/s over 100 ms, for large
+/// Receive window of one response, in bytes. Origin: QUIC's usual 12.5 MB/s over 100 ms, for large
 /// tables from distant peers.
 const RESPONSE_WINDOW: u32 = 1_250_000;
 /// Most open streams of each kind for a peer. Origin: protocol.md; gossip uses one for each topic.
@@ -50,11 +50,14 @@ pub fn transport_config() -> QuicTransportConfig {
 
 /// Returns the settings for a [`Client`](crate::Client)'s connections, on which the server may open
 /// no streams.
+///
+/// The connection's window holds two responses. A client leaves a table unread while it requests
+/// tags or states, and their response could not arrive if the table filled the whole window.
 pub(crate) fn client_config() -> QuicTransportConfig {
     for_questions(limited_transport())
         .max_concurrent_bidi_streams(0_u32.into())
         .max_concurrent_uni_streams(0_u32.into())
-        .receive_window(RESPONSE_WINDOW.into())
+        .receive_window((2 * RESPONSE_WINDOW).into())
         .stream_receive_window(RESPONSE_WINDOW.into())
         .build()
 }

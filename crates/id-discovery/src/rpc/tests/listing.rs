@@ -41,6 +41,25 @@ async fn max_entries_is_respected() {
     .await;
 }
 
+/// The client requests a page's tags while the rest of the table, three times its window, is unread.
+#[tokio::test]
+async fn large_table_does_not_block_the_requests_for_its_tags() {
+    let (mut table, n_tagged) = (peers(8000, long), 40);
+    let tags = id_proto::Tags::new([("notes", "n".repeat(1000))]).unwrap();
+    table.extend((1..=n_tagged).map(|seed| {
+        let key = SecretKey::from_bytes(&[seed; 32]);
+        SignedAnnouncement::sign_tagged(sign(&key, short).statement().clone(), &tags, &key).unwrap()
+    }));
+    table.sort_by_key(|peer| peer.node_id);
+    let n_entries = table.len() + 1;
+    served(table, async |served| {
+        let listed: Vec<_> = served.client().list_peers(served.addr()).try_collect().await.unwrap();
+        let tagged = listed.iter().filter(|it| it.announcement.tag("notes").is_some());
+        assert_eq!((listed.len(), tagged.count()), (n_entries, n_tagged.into()));
+    })
+    .await;
+}
+
 #[tokio::test]
 #[ignore = "long"]
 async fn stalled_reader_times_out_alone() {
