@@ -7,7 +7,8 @@
 //! not the files of blobs above 16 KiB.
 //!
 //! The store is created on disk with the first blob, so a node without blobs pays nothing. It
-//! leaves a reserve on its [`disk`].
+//! leaves a reserve on its [`disk`]. Only other threads touch the disk, so one that hangs stops
+//! nothing but the store.
 
 mod collector;
 mod disk;
@@ -21,7 +22,6 @@ mod writer;
 
 use std::{
     collections::BTreeMap,
-    future::ready,
     io::ErrorKind,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -212,7 +212,7 @@ impl Blobs {
             if self.disk.has_fault() {
                 self.disk.probe().await?;
             }
-            self.with_room(|| ready(self.disk.check_upload(Some(&hash)))).await?;
+            self.with_room(|| self.disk.check_upload(Some(&hash))).await?;
         }
         named
     }

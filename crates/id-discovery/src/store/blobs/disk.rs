@@ -63,7 +63,7 @@ struct Promise {
 
 /// The size and the free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy)]
-struct Space {
+pub(super) struct Space {
     total: u64,
     available: u64,
 }
@@ -85,13 +85,14 @@ impl Disk {
     }
 
     /// Promises space to an upload of `len` bytes.
-    pub(super) fn reserve(
+    pub(super) async fn reserve(
         self: &Arc<Self>,
         hash: BlobHash,
         len: u64,
     ) -> Result<Reservation, StoreError> {
+        let space = self.measure().await;
         let mut state = self.state();
-        self.admit(&state, Some(&hash), cost(len))?;
+        state.admit(space, Some(&hash), cost(len))?;
         state.n_reservations += 1;
         let id = state.n_reservations;
         state.promised.insert(hash, Promise { reservation: id, len: cost(len) });
@@ -99,14 +100,15 @@ impl Disk {
     }
 
     /// Checks that the smallest upload would be admitted, or the smallest rest of that of `hash`.
-    pub(super) fn check_upload(&self, hash: Option<&BlobHash>) -> Result<(), StoreError> {
+    pub(super) async fn check_upload(&self, hash: Option<&BlobHash>) -> Result<(), StoreError> {
+        let space = self.measure().await;
         let state = self.state();
-        state.fault.map_or_else(|| self.admit(&state, hash, cost(0)), |it| Err(StoreError::Io(it)))
+        state.fault.map_or_else(|| state.admit(space, hash, cost(0)), |it| Err(StoreError::Io(it)))
     }
 
     /// Checks that `len` more bytes leave half of the reserve.
-    pub(super) fn check_completion(&self, len: u64) -> Result<(), StoreError> {
-        match self.space().is_none_or(|space| space.completes(len)) {
+    pub(super) async fn check_completion(&self, len: u64) -> Result<(), StoreError> {
+        match self.measure().await.is_none_or(|space| space.completes(len)) {
             true => Ok(()),
             false => Err(StoreError::NoRoom),
         }
@@ -128,9 +130,15 @@ impl Disk {
         self.state().fault.map(StoreError::Io).or(no_room)
     }
 
-    /// Measures the free space on another thread.
-    pub(super) async fn measure(self: Arc<Self>) {
-        let _ = spawn_blocking(move || self.space()).await;
+    /// Measures the free space. Returns `None` if the file system reports no size, as some FUSE
+    /// mounts do.
+    pub(super) async fn measure(&self) -> Option<Space> {
+        let dir = self.dir.clone()?;
+        let inspect = move || dir.ancestors().find_map(|dir| fs4::statvfs(dir).ok());
+        let stats = spawn_blocking(inspect).await.ok()??;
+        let space = Space { total: stats.total_space(), available: stats.available_space() };
+        self.is_full.store(space.total > 0 && !space.admits(cost(0)), Ordering::Relaxed);
+        (space.total > 0).then_some(space)
     }
 
     /// Returns whether the last probe has failed.
@@ -153,33 +161,32 @@ impl Disk {
 
     /// Returns the cause of a failed operation. iroh-blobs reports none if its database has failed.
     pub(super) async fn diagnose(&self) -> StoreError {
-        match (self.probe().await, self.check_completion(0)) {
+        match (self.probe().await, self.check_completion(0).await) {
             (Err(error), _) => error,
             (Ok(()), Err(_)) => StoreError::Io(ErrorKind::StorageFull),
             (Ok(()), Ok(())) => StoreError::Failed,
         }
     }
 
-    fn admit(&self, state: &State, hash: Option<&BlobHash>, len: u64) -> Result<(), StoreError> {
-        let others = state.promised.iter().filter(|(other, _)| Some(*other) != hash);
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn admit(
+        &self,
+        space: Option<Space>,
+        hash: Option<&BlobHash>,
+        len: u64,
+    ) -> Result<(), StoreError> {
+        let others = self.promised.iter().filter(|(other, _)| Some(*other) != hash);
         let len =
-            others.map(|(_, it)| it.len).chain([state.uncommitted]).fold(len, u64::saturating_add);
-        match self.space().is_none_or(|space| space.admits(len)) {
+            others.map(|(_, it)| it.len).chain([self.uncommitted]).fold(len, u64::saturating_add);
+        match space.is_none_or(|space| space.admits(len)) {
             true => Ok(()),
             false => Err(StoreError::NoRoom),
         }
-    }
-
-    /// Returns `None` if the file system reports no size, as some FUSE mounts do.
-    fn space(&self) -> Option<Space> {
-        let stats = self.dir.as_ref()?.ancestors().find_map(|dir| fs4::statvfs(dir).ok())?;
-        let space = Space { total: stats.total_space(), available: stats.available_space() };
-        self.is_full.store(space.total > 0 && !space.admits(cost(0)), Ordering::Relaxed);
-        (space.total > 0).then_some(space)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -199,7 +206,7 @@ impl Space {
 
 impl Reservation {
     /// Records received bytes. Fails if another program has taken the space for the rest.
-    pub(super) fn receive(&mut self, len: u64) -> Result<(), StoreError> {
+    pub(super) async fn receive(&mut self, len: u64) -> Result<(), StoreError> {
         self.n_left = self.n_left.saturating_sub(len);
         if self.n_left_at_check - self.n_left < CHECK_INTERVAL {
             return Ok(());
@@ -208,7 +215,7 @@ impl Reservation {
         if let Some(promise) = self.promise(&mut self.disk.state()) {
             promise.len = promise.len.min(cost(self.n_left.saturating_add(IN_FLIGHT)));
         }
-        self.disk.check_completion(self.n_left)
+        self.disk.check_completion(self.n_left).await
     }
 
     fn promise<'a>(&self, state: &'a mut State) -> Option<&'a mut Promise> {
@@ -258,25 +265,25 @@ mod tests {
         assert!(!space.admits(cost(u64::MAX)));
     }
 
-    #[test]
-    fn concurrent_uploads_share_the_free_space() {
+    #[tokio::test]
+    async fn concurrent_uploads_share_the_free_space() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Arc::new(Disk::new(Some(dir.path().join("not yet created"))));
-        let space = disk.space().unwrap();
+        let space = disk.measure().await.unwrap();
         let len = (space.available - space.reserve()) / 3 * 2;
-        let interrupted = disk.reserve(A, len).unwrap();
-        let resumed = disk.reserve(A, len).unwrap();
+        let interrupted = disk.reserve(A, len).await.unwrap();
+        let resumed = disk.reserve(A, len).await.unwrap();
         drop(interrupted);
-        assert_eq!(disk.reserve(B, len).unwrap_err(), StoreError::NoRoom);
+        assert_eq!(disk.reserve(B, len).await.unwrap_err(), StoreError::NoRoom);
         drop(resumed);
-        assert!(disk.reserve(B, len).is_ok());
+        assert!(disk.reserve(B, len).await.is_ok());
     }
 
-    #[test]
-    fn written_bytes_are_no_longer_promised() {
+    #[tokio::test]
+    async fn written_bytes_are_no_longer_promised() {
         let disk = Arc::new(Disk::default());
-        let mut reservation = disk.reserve(A, 10 * MIB).unwrap();
-        reservation.receive(9 * MIB).unwrap();
+        let mut reservation = disk.reserve(A, 10 * MIB).await.unwrap();
+        reservation.receive(9 * MIB).await.unwrap();
         assert_eq!(disk.state().promised[&A].len, cost(MIB + IN_FLIGHT));
         drop(reservation);
         disk.committed(ENTRY_LEN);

@@ -28,7 +28,7 @@ use iroh_blobs::{
     },
 };
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, OwnedMutexGuard, watch},
     task::spawn_blocking,
     time::timeout,
 };
@@ -52,6 +52,8 @@ pub(crate) struct OpenStore {
     /// after it has begun to spare new writes.
     held: Mutex<BTreeMap<BlobHash, TempTag>>,
     upload_ended: Notify,
+    /// Held while files are deleted, so that no upload begins to write them.
+    removal: Arc<tokio::sync::Mutex<()>>,
     /// The blobs of failed writes, until they are deleted.
     discarded: Mutex<BTreeSet<BlobHash>>,
     /// The blobs that this run has uploaded anew, and that have never had a name.
@@ -92,36 +94,41 @@ impl OpenStore {
             async move { blobs.status(tag.hash).await.map(|status| (tag, status)) }
         };
         let mut statuses = stream::iter(tags).map(get_status).buffered(STATUS_CONCURRENCY);
-        let is_whole =
-            |hash: &Hash, size| files.as_ref().map_or(Ok(true), |it| it.are_whole(hash, size));
         let (mut names, mut dangling) = (Vec::new(), Vec::new());
         while let Some((tag, status)) = statuses.try_next().await? {
             match (name_of(&tag), status) {
-                (Some(name), BlobStatus::Complete { size }) if is_whole(&tag.hash, size)? => {
+                (Some(name), BlobStatus::Complete { size }) => {
                     names.push(NamedBlob { name, hash: BlobHash(tag.hash.into()), size });
                 }
-                _ => dangling.push(tag),
+                _ => dangling.push((tag.name, tag.hash)),
             }
         }
         drop(statuses);
-        for tag in dangling {
-            warn!(name = %tag.name, blob = %tag.hash, "removing the name of a missing blob");
-            store.tags().delete(&tag.name.0).await?;
+        let sizes = names.iter().map(|blob| (Hash::from(blob.hash.0), blob.size));
+        let lost = truncated(files.as_ref(), sizes.collect()).await?;
+        let of_lost = names.extract_if(.., |blob| lost.contains(&Hash::from(blob.hash.0)));
+        dangling.extend(of_lost.map(|blob| (blob.name.as_str().into(), Hash::from(blob.hash.0))));
+        for (name, blob) in dangling {
+            warn!(%name, %blob, "removing the name of a missing blob");
+            store.tags().delete(&name.0).await?;
         }
         let named: HashSet<Hash> = names.iter().map(|blob| Hash::from(blob.hash.0)).collect();
-        let (mut others, mut n_lost) = (Vec::new(), 0);
+        let (mut others, mut sizes) = (Vec::new(), Vec::new());
         let mut listed = std::pin::pin!(store.blobs().list().stream().await?);
         while let Some(hash) = listed.try_next().await? {
             if named.contains(&hash) {
                 continue;
             }
-            match store.blobs().status(hash).await? {
-                BlobStatus::Complete { size } if !is_whole(&hash, size)? => n_lost += 1,
-                _ => others.push(hash),
+            if let BlobStatus::Complete { size } = store.blobs().status(hash).await? {
+                sizes.push((hash, size));
             }
+            others.push(hash);
         }
+        let lost = truncated(files.as_ref(), sizes).await?;
+        others.retain(|hash| !lost.contains(hash));
         // The names protect their blobs themselves.
-        let kept = (n_lost > 0).then(|| others.iter().map(|it| BlobHash(*it.as_bytes())).collect());
+        let kept =
+            (!lost.is_empty()).then(|| others.iter().map(|it| BlobHash(*it.as_bytes())).collect());
         let others = others.into_iter().map(|hash| BlobHash(hash.into()));
         let mut index = NameIndex::load(names, others, epoch.elapsed());
         let exists = |name: &BlobName| index.get(&BlobKey::Name(name.clone())).is_some();
@@ -134,6 +141,7 @@ impl OpenStore {
             index: RwLock::new(index),
             held: Mutex::default(),
             upload_ended: Notify::new(),
+            removal: Arc::default(),
             discarded: Mutex::default(),
             nameless: Mutex::default(),
             failure: watch::Sender::new(None),
@@ -188,17 +196,34 @@ impl OpenStore {
         self.failure.send_replace(Some(cause));
         let _ = self.store.shutdown().await;
         // A running upload would yet record the deleted ranges as present.
-        if let (Ok(Ok(())), Some(files)) =
-            (timeout(ABORT_TIMEOUT, self.store.wait_idle()).await, &self.files)
-        {
-            failed.iter().for_each(|it| files.remove(it));
+        if let Ok(Ok(())) = timeout(ABORT_TIMEOUT, self.store.wait_idle()).await {
+            self.remove(|| failed, BlobFiles::remove).await;
         }
     }
 
+    /// Applies `remove` to the blobs that `select` returns. No upload begins from that call until the
+    /// guard is dropped, also if this future is dropped first.
+    async fn remove(
+        &self,
+        select: impl FnOnce() -> Vec<BlobHash>,
+        remove: fn(&BlobFiles, &BlobHash),
+    ) -> Option<OwnedMutexGuard<()>> {
+        let guard = self.removal.clone().lock_owned().await;
+        let blobs = select();
+        let Some(files) = self.files.clone().filter(|_| !blobs.is_empty()) else {
+            return Some(guard);
+        };
+        let remove_all = move || {
+            blobs.iter().for_each(|it| remove(&files, it));
+            guard
+        };
+        spawn_blocking(remove_all).await.ok()
+    }
+
     /// Deletes the files of those `blobs` whose entries a failed commit has lost.
-    pub(super) fn remove_orphans(&self, blobs: impl IntoIterator<Item = BlobHash>) {
-        let Some(files) = &self.files else { return };
-        blobs.into_iter().filter(|it| !self.index().knows(it)).for_each(|it| files.remove(&it));
+    pub(super) async fn remove_orphans(&self, blobs: BTreeSet<BlobHash>) {
+        let orphans = || blobs.into_iter().filter(|it| !self.index().knows(it)).collect();
+        self.remove(orphans, BlobFiles::remove).await;
     }
 
     /// Lets the next sweep delete the blob of a failed write, unless it is in use.
@@ -211,16 +236,19 @@ impl OpenStore {
 
     /// Records that a sweep has ended. A failed write can leave files without an entry, which no
     /// sweep finds.
-    pub(super) fn end_sweep(&self) {
-        let mut index = self.index_mut();
-        let swept: Vec<_> = self.discarded().extract_if(.., |it| index.is_condemned(it)).collect();
-        self.files.iter().for_each(|files| swept.iter().for_each(|it| files.remove(it)));
-        index.end_sweep();
+    pub(super) async fn end_sweep(&self) {
+        let swept = || {
+            let mut index = self.index_mut();
+            let swept = self.discarded().extract_if(.., |it| index.is_condemned(it)).collect();
+            index.end_sweep();
+            swept
+        };
+        self.remove(swept, BlobFiles::remove).await;
     }
 
     /// Returns whether a complete blob has its files.
-    pub(super) fn is_whole(&self, hash: &BlobHash, size: u64) -> io::Result<bool> {
-        self.files.as_ref().map_or(Ok(true), |it| it.are_whole(&Hash::from(hash.0), size))
+    pub(super) async fn is_whole(&self, hash: &BlobHash, size: u64) -> io::Result<bool> {
+        Ok(truncated(self.files.as_ref(), vec![(Hash::from(hash.0), size)]).await?.is_empty())
     }
 
     /// Returns the size of a blob, if it is complete.
@@ -291,10 +319,9 @@ impl OpenStore {
         }
         let tag = open_store.store.tags().temp_tag(raw(&hash)).await;
         let tag = tag.map_err(|_| StoreError::Failed)?;
+        let if_new = || Vec::from_iter((!open_store.index().knows(&hash)).then_some(hash));
+        let _guard = open_store.remove(if_new, BlobFiles::remove_ranges).await;
         let is_new = !open_store.index().knows(&hash);
-        if let Some(files) = open_store.files.as_ref().filter(|_| is_new) {
-            files.remove_ranges(&hash);
-        }
         let taken = open_store.index_mut().begin_upload(hash, epoch.elapsed());
         taken.map_err(|why| match why {
             UploadRefusal::BeingRemoved => StoreError::Refused(super::NameRefusal::BeingRemoved),
@@ -338,6 +365,21 @@ impl Drop for Upload {
         self.open_store.index_mut().end_upload(self.hash, self.epoch.elapsed());
         self.open_store.upload_ended.notify_waiters();
     }
+}
+
+/// Returns those complete `blobs` whose files are shorter than their size.
+async fn truncated(
+    files: Option<&BlobFiles>,
+    mut blobs: Vec<(Hash, u64)>,
+) -> io::Result<HashSet<Hash>> {
+    blobs.retain(|(_, size)| files.is_some_and(|it| !it.0.is_inlined_data(*size)));
+    let Some(files) = files.filter(|_| !blobs.is_empty()).cloned() else {
+        return Ok(HashSet::new());
+    };
+    let check = move |(hash, size)| {
+        files.are_whole(&hash, size).map(|is_whole| (!is_whole).then_some(hash)).transpose()
+    };
+    spawn_blocking(move || blobs.into_iter().filter_map(check).collect()).await?
 }
 
 fn raw(hash: &BlobHash) -> HashAndFormat {

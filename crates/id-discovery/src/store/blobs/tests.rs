@@ -56,6 +56,39 @@ async fn failed_database_is_reopened_with_confirmed_names() {
 }
 
 #[tokio::test]
+async fn failed_store_deletes_only_blobs_that_never_had_a_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let blobs = open(dir.path());
+    let removed = put(&blobs, "removed", 1).await.unwrap();
+    let (new, encoded) = blob(2).await;
+    blobs.receive(new, ChunkRanges::all(), encoded).await.unwrap();
+    let store = blobs.made().await.unwrap();
+    // A removal that is never committed.
+    store.index_mut().change(Change::Delete { name: "removed".parse().unwrap() }).unwrap();
+    [removed, new].into_iter().for_each(|hash| store.discard(hash));
+    store.abandon(StoreError::Failed).await;
+    assert_eq!(n_data_files(dir.path()), 1);
+    blobs.sweep().await;
+    assert_eq!(names(&blobs).await.unwrap(), ["removed"]);
+    let store = blobs.made().await.unwrap();
+    assert_eq!(store.store().get_bytes(Hash::from(removed.0)).await.unwrap(), vec![1; 100_000]);
+}
+
+/// The runtime has one thread, and reading the named pipe blocks until this task writes to it.
+#[cfg(unix)]
+#[tokio::test]
+async fn hanging_disk_leaves_the_runtime_free() {
+    let dir = tempfile::tempdir().unwrap();
+    let database = dir.path().join(open_store::DATABASE);
+    assert!(std::process::Command::new("mkfifo").arg(&database).status().unwrap().success());
+    let blobs = open(dir.path());
+    let pipe = tokio::task::spawn_blocking(|| fs::File::options().write(true).open(database));
+    // This marks the database as incomplete, so the store replaces it.
+    std::io::Write::write_all(&mut pipe.await.unwrap().unwrap(), &[0]).unwrap();
+    put(&blobs, "new", 1).await.unwrap();
+}
+
+#[tokio::test]
 async fn store_that_cannot_reopen_reports_it_until_it_can() {
     let dir = tempfile::tempdir().unwrap();
     let (blobs, database) = (open(dir.path()), dir.path().join(open_store::DATABASE));

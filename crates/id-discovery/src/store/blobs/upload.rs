@@ -31,16 +31,15 @@ impl Blobs {
             0 => return Err(StoreError::NoBlob),
             size => len_of(&ranges, size),
         };
-        let reservation =
-            match self.with_room(|| std::future::ready(self.disk.reserve(hash, len))).await {
-                Ok(reservation) => reservation,
-                Err(error) => {
-                    // Refused uploads must not count towards the limit of unnamed blobs.
-                    drop(upload);
-                    let _ = open_store.size_of(&hash).await;
-                    return Err(error);
-                }
-            };
+        let reservation = match self.with_room(|| self.disk.reserve(hash, len)).await {
+            Ok(reservation) => reservation,
+            Err(error) => {
+                // Refused uploads must not count towards the limit of unnamed blobs.
+                drop(upload);
+                let _ = open_store.size_of(&hash).await;
+                return Err(error);
+            }
+        };
         let mut metered = Metered { stream, header: Some(header), reservation, end: None };
         let importing = open_store.store().import_bao_reader(hash.0.into(), ranges, &mut metered);
         let fault = tokio::select! {
@@ -89,9 +88,9 @@ struct Metered<R> {
 }
 
 impl<R> Metered<R> {
-    fn record<T>(&mut self, received: io::Result<T>, len: usize) -> io::Result<T> {
+    async fn record<T>(&mut self, received: io::Result<T>, len: usize) -> io::Result<T> {
         let received = received.inspect_err(|_| self.end = Some(StoreError::NoBlob))?;
-        let room = self.reservation.receive(len as u64);
+        let room = self.reservation.receive(len as u64).await;
         self.end = room.err();
         room.map(|()| received).map_err(io::Error::other)
     }
@@ -101,12 +100,12 @@ impl<R: RecvStream> RecvStream for Metered<R> {
     async fn recv_bytes(&mut self, len: usize) -> io::Result<Bytes> {
         let received = self.stream.recv_bytes(len).await;
         let len = received.as_ref().map_or(0, Bytes::len);
-        self.record(received, len)
+        self.record(received, len).await
     }
 
     async fn recv_bytes_exact(&mut self, len: usize) -> io::Result<Bytes> {
         let received = self.stream.recv_bytes_exact(len).await;
-        self.record(received, len)
+        self.record(received, len).await
     }
 
     /// Reads the size or a pair of hashes, which do not count as data.
@@ -116,7 +115,7 @@ impl<R: RecvStream> RecvStream for Metered<R> {
             return Ok(());
         }
         let received = self.stream.recv_exact(target).await;
-        self.record(received, 0)
+        self.record(received, 0).await
     }
 
     fn stop(&mut self, code: VarInt) -> io::Result<()> {

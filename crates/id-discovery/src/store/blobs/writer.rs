@@ -24,6 +24,7 @@ use iroh_blobs::{
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
+    task::spawn_blocking,
     time::sleep_until,
 };
 use tracing::{error, info};
@@ -132,12 +133,7 @@ impl Opened {
         let Some(this) = opened.as_mut().filter(|it| !it.collector.is_idle()) else {
             return pending().await;
         };
-        let has_succeeded = this.collector.idle().await;
-        if has_succeeded {
-            this.store.end_sweep();
-            this.sweeping.clear();
-        }
-        has_succeeded
+        this.collector.idle().await
     }
 }
 
@@ -174,7 +170,7 @@ impl Writer {
     }
 
     pub(super) async fn run(mut self) {
-        match self.exists_on_disk() {
+        match self.exists_on_disk().await {
             true => drop(self.open().await),
             false => drop(self.stage.send_replace(Stage::Empty)),
         }
@@ -221,8 +217,12 @@ impl Writer {
             let has_work = has_fault || self.opened.is_some();
             tokio::select! {
                 job = self.jobs.recv() => return job,
-                has_succeeded = Opened::swept(&mut self.opened) => if !has_succeeded {
-                    self.recover("garbage collection failed".into()).await;
+                has_succeeded = Opened::swept(&mut self.opened) => match &mut self.opened {
+                    Some(opened) if has_succeeded => {
+                        opened.store.end_sweep().await;
+                        opened.sweeping.clear();
+                    }
+                    _ => drop(self.recover("garbage collection failed".into()).await),
                 },
                 () = sleep_until(tick.into()), if has_work => self.tick().await,
             }
@@ -231,7 +231,7 @@ impl Writer {
     }
 
     async fn tick(&mut self) {
-        self.disk.clone().measure().await;
+        self.disk.measure().await;
         if self.disk.has_fault() {
             let _ = self.disk.probe().await;
         }
@@ -244,9 +244,9 @@ impl Writer {
     }
 
     /// Returns whether the store may exist. One that cannot be inspected must not count as empty.
-    fn exists_on_disk(&self) -> bool {
-        let may_exist = |dir: &Path| dir.join(DATABASE).try_exists().unwrap_or(true);
-        matches!(&self.location, BlobStore::Disk(dir) if may_exist(dir))
+    async fn exists_on_disk(&self) -> bool {
+        let BlobStore::Disk(dir) = &self.location else { return false };
+        in_dir(dir, |dir| dir.join(DATABASE).try_exists()).await.unwrap_or(true)
     }
 
     /// Opens the store, unless an attempt since the time `asked` has failed.
@@ -255,7 +255,7 @@ impl Writer {
             (Some(opened), _) => return Ok(opened.store.clone()),
             (None, Some(attempt)) if attempt.started >= asked => return Err(attempt.error),
             (None, Some(attempt)) => sleep_until((attempt.ended + MIN_RETRY_INTERVAL).into()).await,
-            (None, None) => self.disk.check_upload(None)?,
+            (None, None) => self.disk.check_upload(None).await?,
         }
         self.open().await
     }
@@ -266,7 +266,7 @@ impl Writer {
         match self.try_open().await {
             Ok(opened) => {
                 let open_store = self.opened.insert(opened).store.clone();
-                open_store.remove_orphans(std::mem::take(&mut self.orphans));
+                open_store.remove_orphans(std::mem::take(&mut self.orphans)).await;
                 if self.disk.has_fault() {
                     let _ = self.disk.probe().await;
                 }
@@ -289,8 +289,11 @@ impl Writer {
     async fn why_not_open(&self) -> StoreError {
         match (self.disk.diagnose().await, &self.location) {
             (StoreError::Failed, BlobStore::Disk(dir)) => {
-                let database = File::options().read(true).write(true).open(dir.join(DATABASE));
-                database.map_or_else(|error| StoreError::Io(error.kind()), |_| StoreError::Failed)
+                let open = |dir: &Path| {
+                    File::options().read(true).write(true).open(dir.join(DATABASE)).map(drop)
+                };
+                let database = in_dir(dir, open).await;
+                database.map_or_else(|error| StoreError::Io(error.kind()), |()| StoreError::Failed)
             }
             (error, _) => error,
         }
@@ -315,9 +318,12 @@ impl Writer {
     }
 
     async fn open_dir(&self, dir: &Path) -> Result<(OpenStore, Collector), Fault> {
-        let is_new = !dir.join(DATABASE).exists();
-        make_dir(dir)?;
-        remove_incomplete_store(dir)?;
+        let prepare = |dir: &Path| {
+            let is_new = !dir.join(DATABASE).exists();
+            make_dir(dir)?;
+            remove_incomplete_store(dir).map(|()| is_new)
+        };
+        let is_new = in_dir(dir, prepare).await?;
         let (mut collector, gc) = Collector::new();
         let mut open_store = self.load(dir, gc).await?;
         if let Some(kept) = open_store.intact_blobs_if_damaged() {
@@ -327,8 +333,7 @@ impl Writer {
             (open_store, collector) = (self.load(dir, gc).await?, second);
         }
         if is_new {
-            sync_dir(dir)?;
-            dir.parent().map_or(Ok(()), sync_dir)?;
+            in_dir(dir, |dir| [dir].into_iter().chain(dir.parent()).try_for_each(sync_dir)).await?;
         }
         Ok((open_store, collector))
     }
@@ -437,7 +442,7 @@ impl Writer {
                 let Some(size) = open_store.size_of(&hash).await? else {
                     return Ok(Err(StoreError::NoBlob));
                 };
-                if !open_store.is_whole(&hash, size)? {
+                if !open_store.is_whole(&hash, size).await? {
                     self.discard(open_store, hash);
                     return Ok(Err(StoreError::NoBlob));
                 }
@@ -446,7 +451,7 @@ impl Writer {
             NameCommand::Change(change) => change,
         };
         let room = match needs_space(open_store, &change) {
-            true => self.disk.check_completion(0),
+            true => self.disk.check_completion(0).await,
             false => Ok(()),
         };
         let applied =
@@ -481,6 +486,15 @@ fn needs_space(open_store: &OpenStore, change: &Change) -> bool {
         }
         Change::Rename { .. } | Change::Copy { .. } => true,
     }
+}
+
+/// Applies `operation` to `dir` on another thread.
+async fn in_dir<T: Send + 'static>(
+    dir: &Path,
+    operation: fn(&Path) -> io::Result<T>,
+) -> io::Result<T> {
+    let dir = dir.to_owned();
+    spawn_blocking(move || operation(&dir)).await?
 }
 
 /// Creates the store's directory with mode 0700, like the data directory.
