@@ -38,6 +38,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 pub(super) use self::neighbours::Neighbours;
+pub(crate) use self::requests::CROSSED_DIAL_WINDOW;
 use self::{
     batch::{Batches, Item},
     grafts::GraftTimeouts,

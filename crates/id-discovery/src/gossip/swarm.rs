@@ -36,7 +36,7 @@ use super::{
     ban_list::{BanList, RateLimiter},
     link::{End, LinkEvent},
     links::Links,
-    mesh::{self, Input, Mesh, Timer},
+    mesh::{self, CROSSED_DIAL_WINDOW, Input, Mesh, Timer},
     peer_addr_cache::{self, PeerAddrCache},
     shared_connection::{Incoming, NetworkTopics, SharedConnection, Topics},
     wire::{FrameRules, InboundFrame},
@@ -106,10 +106,6 @@ impl TopicKind {
         }
     }
 }
-
-/// How long after a peer became a neighbour a second connection is taken for a simultaneous dial,
-/// not a restart. Origin: a guess; a dial takes less.
-const CROSSED_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// The task's inputs and output.
 #[derive(Debug)]

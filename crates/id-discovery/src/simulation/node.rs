@@ -28,17 +28,13 @@ use crate::{
     },
     gossip::{
         ban_list::RateLimiter,
-        mesh::{self, Mesh},
+        mesh::{self, CROSSED_DIAL_WINDOW, Mesh},
         wire::{self, FrameRules, InboundFrame},
     },
 };
 
 /// The age at which the swarm closes a link to a non-neighbour.
 const LINK_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// If a neighbour opens a second connection when its first is older than this, the swarm assumes
-/// that the neighbour has restarted.
-const CROSSED_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// The release that a node runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

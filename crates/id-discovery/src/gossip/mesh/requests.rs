@@ -1,8 +1,14 @@
 //! Requests for links: which ones the mesh accepts, and which of its own it withdraws.
 
+use std::time::Duration;
+
 use id_proto::iroh_base::PublicKey;
 
-use super::{ACTIVE_VIEW, Config, Mesh, Message, Notice, Output, wire};
+use super::{ACTIVE_VIEW, Config, Mesh, Message, Notice, Output, Priority, wire};
+
+/// How long after a peer became a neighbour its request or second connection is taken for a
+/// simultaneous dial, not a restart. Origin: a guess; a dial takes less.
+pub(crate) const CROSSED_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
 impl Mesh {
     /// Adds peers to the passive view. The state machine then sends one of them a `Neighbor`
@@ -56,6 +62,10 @@ impl Mesh {
 
     pub(super) fn on_request(&mut self, peer: PublicKey, request: Message) {
         let (n, Config { max_retained, is_private, .. }) = (self.neighbours.len(), self.config);
+        let is_settled = |since: Duration| self.now >= since + CROSSED_DIAL_WINDOW;
+        if self.neighbours.since(&peer).is_some_and(is_settled) && wire::is_join(&request) {
+            return self.on_repeated_join(peer, request);
+        }
         if n < ACTIVE_VIEW || self.neighbours.contains(&peer) {
             return self.receive(peer, request);
         }
@@ -66,6 +76,17 @@ impl Mesh {
             return self.refuse(peer);
         }
         self.receive(peer, request);
+    }
+
+    /// Responds to the join of a neighbour, which has not seen the earlier response: it has restarted,
+    /// or is another node with that key. The state machine stays silent until that one is confirmed.
+    fn on_repeated_join(&mut self, peer: PublicKey, join: Message) {
+        self.receive(peer, join);
+        let is_response = |it: &Output| matches!(it, Output::Send(to, frame) if *to == peer && wire::is_neighbour_request(frame));
+        if !self.outputs.iter().any(is_response) {
+            let response = wire::neighbour_request(Priority::High, &self.own_addrs);
+            self.outputs.extend(response.map(|frame| Output::Send(peer, frame)));
+        }
     }
 
     /// Refuses a request by downgrading it to low priority. The refusal names other peers to try.

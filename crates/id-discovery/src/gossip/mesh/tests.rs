@@ -77,6 +77,20 @@ fn trial_closes_the_redundant_link_and_keeps_the_bridge() {
 }
 
 #[test]
+fn repeated_join_gets_one_response_unless_it_crossed_the_first() {
+    let n_responses = |hub: &mut Mesh, n| {
+        let is_response = |it: &&Output| matches!(it, Output::Send(to, frame) if *to == peer(n) && wire::is_neighbour_request(frame));
+        hub.frame(peer(n), JOIN).iter().filter(is_response).count()
+    };
+    let mut hub = hub(2);
+    // Only the first peer confirms the response to its join.
+    hub.frame(peer(1), &wire::neighbour_request(Priority::High, &PeerData::default()).unwrap());
+    assert_eq!(n_responses(&mut hub, 2), 0);
+    hub.now += CROSSED_DIAL_WINDOW;
+    assert_eq!([1, 1, 2, 2].map(|n| n_responses(&mut hub, n)), [1; 4]);
+}
+
+#[test]
 fn pruned_neighbour_is_grafted_again() {
     let mut hub = hub(4);
     for n in 1..=4 {
