@@ -48,7 +48,7 @@ async fn main() -> Result<()> {
 
 /// Runs until the user leaves.
 async fn chat(id: &Discovery, name: &str, lines: &mut Lines<BufReader<Stdin>>) -> Result<()> {
-    let mut room = id.join_member_topic(ROOM, |peer| peer.tag("status").is_some())?;
+    let mut room = id.join_topic(ROOM, |peer| peer.tag("status").is_some())?;
     let mut events = id.events();
     loop {
         let line = tokio::select! {
@@ -94,7 +94,7 @@ fn print_event(event: &PeerEvent) {
 
 /// Sends a direct message. The id is enough: discovery supplies the addresses.
 async fn whisper(id: &Discovery, to: EndpointId, text: &str) -> Result<()> {
-    let connection = id.connect_member(to, WHISPER).await?;
+    let connection = id.connect(to, WHISPER).await?;
     let mut stream = connection.open_uni().await?;
     stream.write_all(text.as_bytes()).await?;
     stream.finish()?;

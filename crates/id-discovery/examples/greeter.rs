@@ -29,7 +29,7 @@ async fn main() -> Result<()> {
     let endpoint = Endpoint::builder(&invitation).secret_key(dir.identity()?).bind().await?;
     let id = Discovery::invited(endpoint.clone(), invitation).data_dir(dir);
     let id = id.tags([("role", "greeter")]).spawn().await?;
-    let mut connections = id.accept_members(&[GREET])?;
+    let mut connections = id.accept(&[GREET])?;
     println!("id: {}\nticket: {}", id.id(), id.ticket());
     tokio::spawn(async move {
         while let Some(connection) = connections.next().await {
@@ -60,6 +60,6 @@ async fn greet(connection: Connection) -> Result<()> {
 
 async fn call(id: &Discovery, name: &str) -> Result<String> {
     let peer = id.find_within(Duration::from_secs(30), |peer| peer.name() == Some(name)).await?;
-    let connection = id.connect_member(peer.id, GREET).await?;
+    let connection = id.connect(peer.id, GREET).await?;
     Ok(String::from_utf8(connection.accept_uni().await?.read_to_end(1000).await?)?)
 }

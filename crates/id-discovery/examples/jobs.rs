@@ -67,7 +67,7 @@ async fn hand_out(id: &Discovery, mut jobs: Vec<Range<u32>>) -> Result<u32> {
     while !(jobs.is_empty() && busy.is_empty()) {
         while let (Some(&worker), false) = (free.first(), jobs.is_empty()) {
             free.remove(&worker);
-            let (connecting, job) = (id.connect_member(worker, COUNT_PRIMES), jobs.remove(0));
+            let (connecting, job) = (id.connect(worker, COUNT_PRIMES), jobs.remove(0));
             let asked = job.clone();
             let request = async move { ask(connecting.await?, &asked).await };
             let asking = answers.spawn(async move { (worker, request.await) });

@@ -14,7 +14,7 @@ async fn main() -> Result<()> {
     let id = Discovery::builder(endpoint.clone(), network);
     let is_listener = role == "listen";
     let id = if is_listener { id.name(name) } else { id }.spawn().await?;
-    let mut connections = id.accept_members(&[PIPE])?;
+    let mut connections = id.accept(&[PIPE])?;
     let (mut send, mut recv) = if is_listener {
         let connection = connections.next().await.context("the endpoint is closed")?;
         let (send, mut recv) = connection.accept_bi().await?;
@@ -22,7 +22,7 @@ async fn main() -> Result<()> {
         (send, recv)
     } else {
         let listener = id.find(|peer| peer.name() == Some(name)).await;
-        let (mut send, recv) = id.connect_member(listener.id, PIPE).await?.open_bi().await?;
+        let (mut send, recv) = id.connect(listener.id, PIPE).await?.open_bi().await?;
         send.write_all(b"hello").await?; // else the other end never hears of it
         (send, recv)
     };

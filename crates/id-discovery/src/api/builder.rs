@@ -53,6 +53,7 @@ pub struct Builder {
     relays: Option<Vec<RelayUrl>>,
     remember_gone: Option<Duration>,
     failure_timeout: Duration,
+    members_only: Option<bool>,
     warns_of_hubs: bool,
 }
 
@@ -81,6 +82,7 @@ impl Builder {
             relays: None,
             remember_gone: None,
             failure_timeout: DEFAULT_FAILURE_TIMEOUT,
+            members_only: None,
             warns_of_hubs: true,
         }
     }
@@ -155,6 +157,17 @@ impl Builder {
     /// Sets the allow and deny lists. See [`Discovery::set_access`].
     pub fn access(mut self, list: AccessList) -> Self {
         self.config.membership.access = list;
+        self
+    }
+
+    /// Sets whether [`Discovery::accept`], [`Discovery::connect`] and [`Discovery::join_topic`] deal
+    /// only with [members](Discovery::members_only). The default is `true` in a private network, and
+    /// `false` in one without a secret.
+    ///
+    /// With `false`, **any node** can connect and take part in topics, with or without the secret,
+    /// and whatever the access lists say.
+    pub fn members_only(mut self, enabled: bool) -> Self {
+        self.members_only = Some(enabled);
         self
     }
 
@@ -302,7 +315,7 @@ impl Builder {
     }
 
     /// Starts discovery. Peers can connect once [`Discovery::register`] or
-    /// [`Discovery::accept_members`] has been called.
+    /// [`Discovery::accept`] has been called.
     ///
     /// # Errors
     ///
@@ -312,7 +325,7 @@ impl Builder {
     pub async fn spawn(self) -> Result<Discovery, NodeError> {
         let failure_timeout = check_failure_timeout(self.failure_timeout)?;
         let (remember_gone, relays) = (self.remember_gone, self.relays.clone());
-        let warns_of_hubs = self.warns_of_hubs;
+        let (members_only, warns_of_hubs) = (self.members_only, self.warns_of_hubs);
         let mut node = self.prepare().await?.start().await?;
         if warns_of_hubs {
             node.warn_of_unused_hubs();
@@ -324,7 +337,7 @@ impl Builder {
             node.node().set_relays(relays).await;
         }
         node.node().send(Input::FailureTimeout(failure_timeout)).await;
-        Ok(Discovery(node))
+        Ok(Discovery::new(node, members_only))
     }
 
     /// Redeems an invitation to a roster and saves the result in the [data directory](Self::data_dir),

@@ -63,7 +63,8 @@ impl Discovery {
         config.check()?;
         let (secrets, hosts) = (SecretSettings::of(config.network.clone()), HostConfig::default());
         let launch = Launch { endpoint, host: None, config, tags, hosts, secrets };
-        launch.configured().start_with(Advertiser::default(), Supervisor::default()).map(Self)
+        let node = launch.configured().start_with(Advertiser::default(), Supervisor::default())?;
+        Ok(Self::new(node, None))
     }
 
     /// Serves only the discovery protocols. `has_hooks` is whether the endpoint has hooks.

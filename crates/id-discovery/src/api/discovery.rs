@@ -8,10 +8,11 @@ use id_proto::{
 };
 use iroh::{
     Endpoint,
-    endpoint::{ConnectError, Connection, ConnectionError},
+    endpoint::{ConnectError, ConnectingError, Connection, ConnectionError},
     protocol::{IncomingFilter, ProtocolHandler, RouterBuilder},
 };
 use iroh_gossip::TopicId;
+use n0_error::e;
 use tokio::time::Instant;
 
 use super::{builder::Builder, find::find, invitation::Invitation, loss};
@@ -28,7 +29,7 @@ use crate::{
         acceptor::Connections,
         config::{check_failure_timeout, check_name},
         error::NoMatch,
-        gate::{ConnectMemberError, MembersOnly},
+        gate::{ConnectMemberError, Gate, MembersOnly},
         instance,
         rotation::{NetworkChanges, Rotation, SecretSettings},
     },
@@ -43,9 +44,15 @@ use crate::{
 /// [`Discovery::leave`] notifies the network; dropping the handle does not. Both leave the endpoint
 /// open.
 #[derive(Debug)]
-pub struct Discovery(pub(super) Rotation);
+pub struct Discovery(pub(super) Rotation, Audience);
 
 impl Discovery {
+    /// Wraps a started node. `members_only` is the argument of [`Builder::members_only`], if any.
+    pub(super) fn new(node: Rotation, members_only: Option<bool>) -> Self {
+        let is_restricted = members_only.unwrap_or(node.first.is_private());
+        Self(node, if is_restricted { Audience::Members } else { Audience::Open })
+    }
+
     /// Returns a builder for joining `network` on `endpoint`. The defaults need no bootstrap peer.
     ///
     /// - [`Network::derive`] makes a private network from a name and a secret, and
@@ -75,8 +82,8 @@ impl Discovery {
     ///
     /// The router must be the only acceptor of the endpoint: a second accept loop silently takes
     /// some of its connections. Applications without a router use
-    /// [`Discovery::accept_members`]. The protocols include iroh-gossip, and replace an existing handler for it,
-    /// with a warning. Use [`Discovery::join_member_topic`] for your own topics, or give your own instance
+    /// [`Discovery::accept`]. The protocols include iroh-gossip, and replace an existing handler for it,
+    /// with a warning. Use [`Discovery::join_topic`] for your own topics, or give your own instance
     /// another ALPN with `Gossip::builder().alpn(…)`.
     ///
     /// The router's other protocols are open to any caller, unless their handlers are wrapped in
@@ -118,16 +125,19 @@ impl Discovery {
 
     /// Accepts connections without a router, until the returned [`Connections`] is dropped.
     ///
-    /// Serves the discovery protocols for all networks of the endpoint, and yields the connections of
-    /// this network's [members](Self::members_only) to `alpns`, the application's own protocols,
-    /// which may be empty. At most 1,024 connections are queued; further ones are closed.
+    /// Serves the discovery protocols for all networks of the endpoint, and yields the connections to
+    /// `alpns`, the application's own protocols, which may be empty. At most 1,024 connections are
+    /// queued; further ones are closed.
+    ///
+    /// In a private network, it yields only the connections of that network's
+    /// [members](Self::members_only), unless [`Builder::members_only`] is `false`.
     ///
     /// This must be the only acceptor of the endpoint: a second accept loop silently takes some of
     /// its connections.
     ///
     /// ```no_run
     /// # async fn serve(id: &id_discovery::Discovery) -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut connections = id.accept_members(&[b"my/protocol/1"])?;
+    /// let mut connections = id.accept(&[b"my/protocol/1"])?;
     /// while let Some(connection) = connections.next().await {
     ///     tokio::spawn(async move { connection.accept_bi().await });
     /// }
@@ -138,18 +148,22 @@ impl Discovery {
     /// # Errors
     ///
     /// Fails if the protocols are served already, by an earlier call or by a router.
-    pub fn accept_members(&self, alpns: &[&[u8]]) -> Result<Connections, RegisterError> {
-        self.0.host().accept(alpns, Some(&self.0.gate))
+    pub fn accept(&self, alpns: &[&[u8]]) -> Result<Connections, RegisterError> {
+        self.0.host().accept(alpns, self.gate_for(self.1))
     }
 
-    /// Like [`accept_members`](Self::accept_members), but yields the connections of **any caller**,
-    /// with or without the secret.
+    /// Like [`accept`](Self::accept), but only from [members](Self::members_only), regardless of
+    /// the network and of [`Builder::members_only`].
     ///
     /// # Errors
     ///
     /// Fails if the protocols are served already, by an earlier call or by a router.
-    pub fn accept(&self, alpns: &[&[u8]]) -> Result<Connections, RegisterError> {
-        self.0.host().accept(alpns, None)
+    pub fn accept_members(&self, alpns: &[&[u8]]) -> Result<Connections, RegisterError> {
+        self.0.host().accept(alpns, self.gate_for(Audience::Members))
+    }
+
+    fn gate_for(&self, audience: Audience) -> Option<&Gate> {
+        (audience == Audience::Members).then_some(&self.0.gate)
     }
 
     /// Returns the filter for [`RouterBuilder::incoming_filter`], which every router should have.
@@ -224,7 +238,7 @@ impl Discovery {
     /// ```no_run
     /// # async fn call(id: &id_discovery::Discovery) -> Result<(), Box<dyn std::error::Error>> {
     /// let worker = id.find(|peer| peer.tag("role") == Some("worker")).await;
-    /// let connection = id.connect_member(worker.id, b"my/protocol/1").await?;
+    /// let connection = id.connect(worker.id, b"my/protocol/1").await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -246,8 +260,34 @@ impl Discovery {
         find(self.watch(), deadline, predicate).await.ok_or(NoMatch { within })
     }
 
-    /// Like [`connect`](Self::connect), but only to a [member](Self::members_only). The connection is
-    /// closed as soon as the peer ceases to be one. Cancel safe.
+    /// Connects to `peer` like [`Endpoint::connect`], even if another node responds first at one of
+    /// its addresses, as happens when every host has 172.17.0.1. Cancel safe.
+    ///
+    /// In a private network, the peer must be a [member](Self::members_only), unless
+    /// [`Builder::members_only`] is `false`. The connection is closed as soon as it ceases to be one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the peer cannot be reached, or does not serve `alpn`, and with
+    /// [`ConnectingError::LocallyRejected`] if it is refused as an outsider. The dial times out early
+    /// if the peer is [lost](ConnectMemberError::Lost).
+    pub fn connect<A: Into<EndpointAddr>>(
+        &self,
+        peer: A,
+        alpn: &[u8],
+    ) -> impl Future<Output = Result<Connection, ConnectError>> + Send + use<A> {
+        let connecting = self.connect_with_cause(peer.into(), alpn);
+        async move {
+            connecting.await.map_err(|error| match error {
+                ConnectMemberError::Connect(error) => error,
+                ConnectMemberError::NotMember => e!(ConnectingError::LocallyRejected).into(),
+                ConnectMemberError::Lost => ConnectionError::TimedOut.into(),
+            })
+        }
+    }
+
+    /// Like [`connect`](Self::connect), but only to a [member](Self::members_only), regardless of the
+    /// network and of [`Builder::members_only`]. Cancel safe.
     ///
     /// # Errors
     ///
@@ -258,42 +298,38 @@ impl Discovery {
         peer: A,
         alpn: &[u8],
     ) -> impl Future<Output = Result<Connection, ConnectMemberError>> + Send + use<A> {
-        let (endpoint, gate) = (self.endpoint().clone(), self.0.gate.clone());
-        let peer = self.0.node().with_relays(peer.into());
+        self.dial(peer.into(), alpn, Audience::Members)
+    }
+
+    /// Like [`connect`](Self::connect), with the errors of [`connect_member`](Self::connect_member).
+    #[doc(hidden)]
+    pub fn connect_with_cause(
+        &self,
+        peer: EndpointAddr,
+        alpn: &[u8],
+    ) -> impl Future<Output = Result<Connection, ConnectMemberError>> + Send + use<> {
+        self.dial(peer, alpn, self.1)
+    }
+
+    fn dial(
+        &self,
+        peer: EndpointAddr,
+        alpn: &[u8],
+        audience: Audience,
+    ) -> impl Future<Output = Result<Connection, ConnectMemberError>> + Send + use<> {
+        let (endpoint, gate) = (self.endpoint().clone(), self.gate_for(audience).cloned());
+        let peer = self.0.node().with_relays(peer);
         let (alpn, views) = (alpn.to_vec(), self.watch());
         async move {
             let connected = loss::connect_unless_lost(views, &endpoint, peer, &alpn).await;
             let connection = connected.ok_or(ConnectMemberError::Lost)??;
-            gate.admit(&connection).await.then_some(connection).ok_or(ConnectMemberError::NotMember)
+            if let Some(gate) = gate
+                && !gate.admit(&connection).await
+            {
+                return Err(ConnectMemberError::NotMember);
+            }
+            Ok(connection)
         }
-    }
-
-    /// Connects to `peer` like [`Endpoint::connect`], even if another node responds first at one of
-    /// its addresses, as happens when every host has 172.17.0.1. The peer need not be a member. Cancel
-    /// safe.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the peer cannot be reached, or does not serve `alpn`. The dial times out early if the
-    /// peer is [lost](ConnectMemberError::Lost).
-    pub async fn connect(
-        &self,
-        peer: impl Into<EndpointAddr>,
-        alpn: &[u8],
-    ) -> Result<Connection, ConnectError> {
-        let connected = self.connect_unless_lost(peer.into(), alpn).await;
-        connected.unwrap_or_else(|| Err(ConnectionError::TimedOut.into()))
-    }
-
-    /// Like [`connect`](Self::connect), but returns `None` for a lost peer.
-    #[doc(hidden)]
-    pub async fn connect_unless_lost(
-        &self,
-        peer: EndpointAddr,
-        alpn: &[u8],
-    ) -> Option<Result<Connection, ConnectError>> {
-        let peer = self.0.node().with_relays(peer);
-        loss::connect_unless_lost(self.watch(), self.endpoint(), peer, alpn).await
     }
 
     /// Closes `connection` with [`PEER_LOST`](crate::PEER_LOST) when its peer is lost, so that
@@ -366,9 +402,23 @@ impl Discovery {
     /// Joins an application gossip topic through the peers that match `is_member`, typically by a
     /// tag. Delivery is best effort, and a stalled neighbour blocks no topic.
     ///
-    /// Only peers in [`Discovery::peers`] that have proved the secret become this node's neighbours
-    /// in the topic. Those peers forward the messages of their own neighbours, so all nodes should
-    /// join with this method.
+    /// In a private network, only peers in [`Discovery::peers`] that have proved the secret become
+    /// this node's neighbours in the topic, unless [`Builder::members_only`] is `false`. Neighbours
+    /// forward messages, so a member that serves outsiders opens the topic to them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the topic is joined already, or gossip is disabled.
+    pub fn join_topic(
+        &self,
+        topic: impl Into<TopicId>,
+        is_member: impl Fn(&Peer) -> bool + Send + Sync + 'static,
+    ) -> Result<GossipTopic, GossipError> {
+        self.0.topics.join(topic.into(), self.1, is_member)
+    }
+
+    /// Like [`join_topic`](Self::join_topic), but only with members as neighbours, regardless of the
+    /// network and of [`Builder::members_only`].
     ///
     /// # Errors
     ///
@@ -379,20 +429,6 @@ impl Discovery {
         is_member: impl Fn(&Peer) -> bool + Send + Sync + 'static,
     ) -> Result<GossipTopic, GossipError> {
         self.0.topics.join(topic.into(), Audience::Members, is_member)
-    }
-
-    /// Like [`join_member_topic`](Self::join_member_topic), but **any node** that knows the topic's id
-    /// can send and receive its messages, with or without the secret.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the topic is joined already, or gossip is disabled.
-    pub fn join_topic(
-        &self,
-        topic: impl Into<TopicId>,
-        is_member: impl Fn(&Peer) -> bool + Send + Sync + 'static,
-    ) -> Result<GossipTopic, GossipError> {
-        self.0.topics.join(topic.into(), Audience::Open, is_member)
     }
 
     /// Returns this node's standing, such as joining, member, isolated or revoked, with its cause.

@@ -2,17 +2,17 @@
 
 use futures::FutureExt;
 use id_discovery::{
-    AccessList, ConnectMemberError, Discovery, GossipEvent, NOT_A_MEMBER, Network,
+    AccessList, Builder, ConnectMemberError, Discovery, GossipEvent, NOT_A_MEMBER, Network,
     iroh::{
         Endpoint,
-        endpoint::{Connection, ConnectionError},
+        endpoint::{ConnectError, ConnectingError, Connection, ConnectionError},
         protocol::{AcceptError, ProtocolHandler, Router},
     },
 };
 use tokio::sync::mpsc;
 
 use crate::{
-    lab::{awaited, lab, private},
+    lab::{Lab, awaited, lab, private},
     member::Member,
     office::{App, GREET, Office},
 };
@@ -28,6 +28,89 @@ async fn is_expelled(connection: &Connection) {
 
 async fn dial(from: &Endpoint, to: &Discovery) -> Connection {
     awaited("a dial", from.connect(to.endpoint().addr(), GREET)).await.unwrap()
+}
+
+/// Starts an application that calls `accept`, where [`App::start`] calls `accept_members`.
+async fn start_plain(builder: Builder) -> App {
+    let id = awaited("the start", builder.spawn()).await.unwrap();
+    App { connections: id.accept(&[GREET]).unwrap(), id }
+}
+
+async fn builder_of(lab: &Lab, secret: &str) -> Builder {
+    Discovery::builder(lab.endpoint().await, private(secret))
+}
+
+/// Has `client` call `server` with `connect`.
+async fn is_served(client: &App, server: &mut App) {
+    let dial = client.id.connect(server.id.endpoint().addr(), GREET);
+    let _dialled = awaited("a dial", dial).await.unwrap();
+    let accepted = awaited("an accept", server.connections.next()).await.unwrap();
+    assert_eq!(accepted.remote_id(), client.id.id());
+}
+
+#[tokio::test]
+async fn plain_calls_of_a_private_network_deal_only_with_members() {
+    lab(async |lab| {
+        let mut ash = start_plain(builder_of(lab, "ours").await).await;
+        let mut outsider = start_plain(builder_of(lab, "theirs").await.members_only(false)).await;
+        let incoming = dial(outsider.id.endpoint(), &ash.id).await;
+        let outgoing = ash.id.connect(outsider.id.endpoint().addr(), GREET);
+        let error = awaited("a verdict", outgoing).await.unwrap_err();
+        let ConnectError::Connecting { source, .. } = error else { panic!("{error}") };
+        assert!(matches!(source, ConnectingError::LocallyRejected { .. }), "{source}");
+        is_expelled(&awaited("its end", outsider.connections.next()).await.unwrap()).await;
+        is_expelled(&incoming).await;
+        assert!(ash.connections.next().now_or_never().is_none());
+
+        // A member is served whether or not it serves outsiders itself.
+        for members_only in [true, false] {
+            let birch = builder_of(lab, "ours").await.bootstrap([ash.id.endpoint().addr()]);
+            let mut birch = start_plain(birch.members_only(members_only)).await;
+            is_served(&birch, &mut ash).await;
+            is_served(&ash, &mut birch).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn plain_calls_serve_outsiders_on_request_or_without_a_secret() {
+    const ROOM: [u8; 32] = [7; 32];
+    lab(async |lab| {
+        let open = Discovery::builder(lab.endpoint().await, Network::open("orchard").unwrap());
+        for builder in [builder_of(lab, "ours").await.members_only(false), open] {
+            let mut ash = start_plain(builder).await;
+            let outsider = builder_of(lab, "theirs").await.bootstrap([ash.id.endpoint().addr()]);
+            let mut outsider = start_plain(outsider.members_only(false)).await;
+            is_served(&outsider, &mut ash).await;
+            is_served(&ash, &mut outsider).await;
+
+            let mut room = ash.id.join_topic(ROOM, |_| false).unwrap();
+            let (guest, _events) = outsider.id.join_topic(ROOM, |_| false).unwrap().split();
+            guest.join_peers(vec![ash.id.id()]).await.unwrap();
+            assert!(awaited("a neighbour", room.joined()).await);
+            guest.broadcast("guest").await.unwrap();
+            let next = awaited("a message", room.next()).await.unwrap();
+            assert!(
+                matches!(&next, GossipEvent::Received(it) if it.content == "guest"),
+                "{next:?}"
+            );
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn member_calls_refuse_outsiders_despite_the_option() {
+    lab(async |lab| {
+        let ash = App::start(builder_of(lab, "ours").await.members_only(false)).await;
+        let outsider = start_plain(builder_of(lab, "theirs").await.members_only(false)).await;
+        let incoming = dial(outsider.id.endpoint(), &ash.id).await;
+        let outgoing = ash.id.connect_member(outsider.id.endpoint().addr(), GREET);
+        assert!(matches!(awaited("a verdict", outgoing).await, Err(ConnectMemberError::NotMember)));
+        is_expelled(&incoming).await;
+    })
+    .await;
 }
 
 #[derive(Debug)]
@@ -105,7 +188,7 @@ async fn dial_to_an_outsider_fails() {
     lab(async |lab| {
         let ours = App::start(Discovery::builder(lab.endpoint().await, private("ours"))).await;
         let theirs = Discovery::builder(lab.endpoint().await, private("theirs"));
-        let theirs = theirs.spawn().await.unwrap();
+        let theirs = theirs.members_only(false).spawn().await.unwrap();
         let _open_to_all = theirs.accept(&[GREET]).unwrap();
         let dial = ours.id.connect_member(theirs.endpoint().addr(), GREET);
         assert!(matches!(awaited("a verdict", dial).await, Err(ConnectMemberError::NotMember)));
@@ -191,14 +274,15 @@ async fn leave_refuses_new_callers_and_keeps_open_connections() {
 }
 
 #[tokio::test]
-async fn member_topic_refuses_an_outsider_that_knows_its_id() {
+async fn topic_refuses_an_outsider_that_knows_its_id() {
     const ROOM: [u8; 32] = [7; 32];
     lab(async |lab| {
         let office = Office::with_secret(lab, private("ours")).await;
         let (ash, birch) = (App::unlisted(lab, &office).await, App::unlisted(lab, &office).await);
         let outsider = Discovery::builder(lab.endpoint().await, private("theirs"));
+        let outsider = outsider.members_only(false);
         let outsider = App::start(outsider.bootstrap([ash.id.endpoint().addr()])).await;
-        let mut room = ash.id.join_member_topic(ROOM, |_| false).unwrap();
+        let mut room = ash.id.join_topic(ROOM, |_| false).unwrap();
         let (intruder, mut rejected) = outsider.id.join_topic(ROOM, |_| false).unwrap().split();
         intruder.join_peers(vec![ash.id.id()]).await.unwrap();
         intruder.broadcast("intruder").await.unwrap();

@@ -12,9 +12,10 @@ use crate::lab::{Lab, addr, awaited, lab, private};
 const GREET: &[u8] = b"test/greet/1";
 const PART: &[u8] = b"test/part/1";
 
-/// Starts an application with its own accept loop.
+/// Starts an application with its own accept loop, which serves any caller.
 async fn program(lab: &Lab, network: &Network, others: &[&Discovery]) -> (Discovery, Connections) {
     let id = Discovery::builder(lab.endpoint().await, network.clone())
+        .members_only(false)
         .tags([("role", "greeter")])
         .bootstrap(others.iter().map(|other| other.endpoint().addr()));
     let id = id.spawn().await.unwrap();
