@@ -40,7 +40,7 @@ async def accept_whispers(id: Discovery, group: asyncio.TaskGroup) -> None:
 
 async def main(name: str, *peers: str) -> None:
     async with asyncio.TaskGroup() as group, await Discovery.start("example chat", secret="what only its users know",
-            name=name, peers=peers, tags={"status": "here"}, protocols=WHISPER, members_only=True, relay=False) as id:
+            name=name, peers=peers, tags={"status": "here"}, protocols=WHISPER) as id:
         show(f"others join by: chat NAME {id.ticket}")
         room = id.join_topic(ROOM, tag="status")
         for task in (show_events(id), listen(room), accept_whispers(id, group)):

@@ -46,7 +46,7 @@ async def track_workers(id: Discovery, jobs: asyncio.Queue[int], primes: asyncio
 
 async def main(role: str, *peers: str) -> None:
     async with asyncio.TaskGroup() as group, await Discovery.start("example jobs", secret="what only its users know",
-            tags={"role": role}, protocols=COUNT_PRIMES, members_only=True, peers=peers, relay=False) as id:
+            tags={"role": role}, protocols=COUNT_PRIMES, peers=peers) as id:
         print("more workers join by: jobs work", id.ticket, flush=True)
         if role == "work":
             async for connection in id.accept():

@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 use crate::{
     connection::Connection,
     error::{DiscoveryError, Result, invalid},
-    node::{Audience, Node},
+    node::Node,
     parse,
     peer::listed,
     process::runtime,
@@ -55,17 +55,19 @@ impl Discovery {
 
     /// Returns this node's standing in its network.
     pub fn standing(&self) -> Result<Standing> {
-        let id_discovery::Standing { state, cause, advice, .. } = self.node.discovery()?.standing();
-        Ok(Standing {
-            state: state.as_str().into(),
-            cause: cause.into(),
-            advice: advice.map(Into::into),
-        })
+        Ok(self.node.discovery()?.standing().into())
     }
 
-    /// Returns the currently listed peers.
+    /// Returns the currently listed peers, even if the list is incomplete.
     pub fn peers(&self) -> Result<Vec<Peer>> {
         Ok(listed(&*self.node.discovery()?))
+    }
+
+    /// Returns the same as [`peers`](Self::peers), if that list is complete.
+    pub fn try_peers(&self) -> Result<Vec<Peer>> {
+        let peers = self.node.discovery()?.try_peers();
+        let peers = peers.map_err(|it| DiscoveryError::IncompleteList { standing: it.into() })?;
+        Ok(peers.map(|peer| Peer::from(&peer)).collect())
     }
 
     /// Returns the peers that have left, are lost or are out of reach.
@@ -152,15 +154,9 @@ impl Discovery {
 
     /// Connects to a peer by its id. See [`Settings::members_only`].
     pub async fn connect(&self, peer: String, protocol: String) -> Result<Arc<Connection>> {
-        let (id, audience) = (parse::id(&peer)?, self.node.audience);
+        let id = parse::id(&peer)?;
         let connection = self.node.call(|node| async move {
-            match audience {
-                Audience::Members => Ok(node.connect_member(id, protocol.as_bytes()).await?),
-                Audience::Anybody => {
-                    let connected = node.connect_unless_lost(id.into(), protocol.as_bytes()).await;
-                    Ok(connected.ok_or(DiscoveryError::PeerLost)??)
-                }
-            }
+            Ok(node.connect_with_cause(id.into(), protocol.as_bytes()).await?)
         });
         Ok(Arc::new(connection.await?.into()))
     }
@@ -188,10 +184,7 @@ impl Discovery {
             None => peer.tag(&tag).is_some(),
         };
         let _entered = runtime().enter();
-        let joined = match (self.node.audience, self.node.discovery()?) {
-            (Audience::Members, node) => node.join_member_topic(topic, is_member),
-            (Audience::Anybody, node) => node.join_topic(topic, is_member),
-        };
+        let joined = self.node.discovery()?.join_topic(topic, is_member);
         Ok(Arc::new(joined.map_err(invalid)?.into()))
     }
 

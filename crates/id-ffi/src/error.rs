@@ -8,6 +8,8 @@ use iroh::endpoint::{
     WriteError,
 };
 
+use crate::peer::Standing;
+
 /// An error of a node, connection, stream or topic.
 #[derive(Debug, thiserror::Error, uniffi::Error)]
 pub enum DiscoveryError {
@@ -64,6 +66,12 @@ pub enum DiscoveryError {
     /// The peer was lost before it accepted the connection.
     #[error("peer is lost")]
     PeerLost,
+    /// The list of peers may be incomplete.
+    #[error("incomplete list of peers: {}: {}", standing.state, standing.cause)]
+    IncompleteList {
+        /// The node's standing, which gives the cause.
+        standing: Standing,
+    },
 }
 
 pub(crate) type Result<T> = std::result::Result<T, DiscoveryError>;

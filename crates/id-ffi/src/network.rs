@@ -50,8 +50,7 @@ impl Entry {
         Ok((entry, peers))
     }
 
-    /// Returns whether the defaults are those of an operator's network: no third party, and only
-    /// members.
+    /// Returns whether the node was invited, now or in an earlier run, and so uses the network's hubs.
     pub(crate) fn is_managed(&self) -> bool {
         !matches!(self, Self::Named(_))
     }

@@ -39,7 +39,6 @@ const RELEASE_INTERVAL: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) id: EndpointId,
-    pub(crate) audience: Audience,
     pub(crate) sockets: Vec<SocketAddr>,
     discovery: Weak<Discovery>,
     connections: tokio::sync::Mutex<mpsc::Receiver<Connection>>,
@@ -49,18 +48,10 @@ pub(crate) struct Node {
     _stop_on_drop: DropGuard,
 }
 
-/// The peers with which a node has connections and gossip topics.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Audience {
-    Members,
-    Anybody,
-}
-
 /// The resources of a started node.
 #[derive(Debug)]
 pub(crate) struct Started {
     pub(crate) discovery: Discovery,
-    pub(crate) audience: Audience,
     pub(crate) connections: Connections,
     pub(crate) data_dir: Option<Arc<DataDir>>,
     /// Whether the program has chosen the port, and so may bind it right after the leave.
@@ -124,13 +115,12 @@ impl Node {
 impl Started {
     /// Reports a handle, serves it until `stop` is cancelled, and leaves.
     async fn run(self, stop: CancellationToken, report: oneshot::Sender<Result<Node>>) {
-        let Self { discovery, audience, mut connections, data_dir, has_fixed_port } = self;
+        let Self { discovery, mut connections, data_dir, has_fixed_port } = self;
         let ports = Process::current().hold_ports(&discovery.endpoint().bound_sockets(), &stop);
         let (discovery, left) = (Arc::new(discovery), CancellationToken::new());
         let (accepted, receiver) = mpsc::channel(1);
         let _ = report.send(Ok(Node {
             id: discovery.id(),
-            audience,
             sockets: discovery.endpoint().bound_sockets(),
             discovery: Arc::downgrade(&discovery),
             connections: receiver.into(),

@@ -66,6 +66,13 @@ impl From<&id_discovery::Peer> for Peer {
     }
 }
 
+impl From<id_discovery::Standing> for Standing {
+    fn from(standing: id_discovery::Standing) -> Self {
+        let id_discovery::Standing { state, cause, advice, .. } = standing;
+        Self { state: state.as_str().into(), cause: cause.into(), advice: advice.map(Into::into) }
+    }
+}
+
 impl From<id_discovery::PeerState> for PeerState {
     fn from(state: id_discovery::PeerState) -> Self {
         use id_discovery::PeerState as State;

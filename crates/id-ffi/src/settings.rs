@@ -28,7 +28,8 @@ pub struct Settings {
     pub peers: Vec<String>,
     /// The relays, as for `id-node --relay`: `default` for the relays and DNS servers of n0,
     /// `disabled`, or comma-separated URLs. With an invitation, defaults to the relays that it names,
-    /// or else to the network's hubs. Without one, defaults to `default`.
+    /// or else to the network's hubs. Without one, defaults to `disabled` with a secret, and to
+    /// `default` without.
     #[uniffi(default = None)]
     pub relay: Option<String>,
     /// The socket address to bind, such as `127.0.0.1:0` in a test. Defaults to all interfaces.
@@ -82,7 +83,7 @@ pub struct Settings {
     #[uniffi(default = None)]
     pub join_timeout: Option<f64>,
     /// Whether connections and gossip topics are restricted to members of the network. Defaults to
-    /// true with an invitation. Otherwise **any caller** is accepted.
+    /// true in a private network. If false, **any caller** is accepted.
     #[uniffi(default = None)]
     pub members_only: Option<bool>,
     /// Whether to fail instead of entering a network without a secret.

@@ -1,6 +1,6 @@
 //! Validates the settings, binds an endpoint and starts discovery on it.
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_discovery::{
     AccessList, BootstrapList, Builder, DataDir, DataDirError, DhtBootstrap, Discovery, HostPort,
@@ -18,7 +18,7 @@ use crate::{
     endpoint,
     error::{DiscoveryError, Result, failed, invalid},
     network::Entry,
-    node::{Audience, Started, release},
+    node::{Started, release},
     parse,
     process::Process,
     settings::Settings,
@@ -31,9 +31,9 @@ pub(crate) async fn start(settings: Settings, stop: CancellationToken) -> Result
     if let (Entry::Invited { .. }, Some(dir)) = (&plan.entry, &data_dir) {
         begin_enrolment(dir.path()).map_err(failed)?;
     }
-    plan.warn_of_defaults();
     let bind = plan.settings.bind.as_deref();
-    let uses_hubs = plan.settings.relay.is_none() && plan.relay == Relay::Disabled;
+    let uses_hubs =
+        plan.entry.is_managed() && plan.settings.relay.is_none() && plan.relay == Relay::Disabled;
     let endpoint =
         endpoint::bind((&plan.relay, uses_hubs.then(Hubs::default)), bind, data_dir.as_deref())
             .await?;
@@ -107,31 +107,6 @@ impl Plan {
         })
     }
 
-    /// Warns about default settings that a program with a secret would not expect.
-    fn warn_of_defaults(&self) {
-        if !matches!(&self.entry, Entry::Named(network) if network.is_private()) {
-            return;
-        }
-        let bind = self.settings.bind.as_ref().and_then(|it| it.parse::<SocketAddr>().ok());
-        let is_local =
-            self.relay == Relay::Disabled && bind.is_some_and(|it| it.ip().is_loopback());
-        if self.settings.members_only.is_none() && !is_local && !self.settings.protocols.is_empty()
-        {
-            warn!(
-                event = "serves_outsiders",
-                "this node serves callers without the secret: set `members_only` to true, or to \
-                 false if that is intended"
-            );
-        }
-        if self.settings.relay.is_none() {
-            warn!(
-                event = "uses_third_party",
-                "this node contacts the relays and DNS servers of n0: set `relay` to false or to \
-                 your own, or to true if that is intended"
-            );
-        }
-    }
-
     async fn start(self, endpoint: Endpoint, has_fixed_port: bool) -> Result<Started> {
         if let (Some(dir), Some(addr)) = (&self.data_dir, endpoint.bound_sockets().first()) {
             dir.save_port(addr.port()).map_err(failed)?;
@@ -142,13 +117,8 @@ impl Plan {
         }
         check_tickets(&discovery, &self.bootstrap.peers);
         let protocols: Vec<_> = self.settings.protocols.iter().map(String::as_bytes).collect();
-        let (audience, connections) =
-            match self.settings.members_only.unwrap_or(self.entry.is_managed()) {
-                true => (Audience::Members, discovery.accept_members(&protocols)),
-                false => (Audience::Anybody, discovery.accept(&protocols)),
-            };
-        let connections = connections.map_err(failed)?;
-        Ok(Started { discovery, audience, connections, data_dir: self.data_dir, has_fixed_port })
+        let connections = discovery.accept(&protocols).map_err(failed)?;
+        Ok(Started { discovery, connections, data_dir: self.data_dir, has_fixed_port })
     }
 
     fn builder(&self, endpoint: Endpoint) -> Builder {
@@ -183,6 +153,7 @@ impl Plan {
         let builder = builder.uses_system_dns().without_preset_advice();
         let builder = if settings.observer { builder.observer() } else { builder };
         let builder = settings.name.iter().fold(builder, Builder::name);
+        let builder = settings.members_only.into_iter().fold(builder, Builder::members_only);
         let builder = settings.mdns.into_iter().fold(builder, Builder::mdns);
         let builder = self.data_dir.clone().into_iter().fold(builder, Builder::data_dir);
         let builder = self.failure_timeout.into_iter().fold(builder, Builder::failure_timeout);
@@ -195,8 +166,8 @@ fn relay(settings: &Settings, entry: &Entry) -> Result<Relay> {
     let relay = match (&settings.relay, entry) {
         (Some(text), _) => text.parse().map_err(invalid)?,
         (None, Entry::Invited { invitation, .. }) => invitation.relay().unwrap_or(Relay::Disabled),
-        (None, Entry::Resumed(_)) => Relay::Disabled,
-        (None, Entry::Named(_)) => Relay::Default,
+        (None, Entry::Named(network)) if !network.is_private() => Relay::Default,
+        (None, Entry::Named(_) | Entry::Resumed(_)) => Relay::Disabled,
     };
     let Some(token) = settings.relay_token.as_deref().map(str::trim) else { return Ok(relay) };
     if !matches!(relay, Relay::Custom(_)) {

@@ -29,7 +29,7 @@ def unicast_destinations(capture: socket.socket) -> Iterator[str]:
 
 
 class Tests(IsolatedCase):
-    def test_invitation_contacts_no_third_party(self) -> None:
+    def test_private_network_contacts_no_third_party(self) -> None:
         subprocess.run(["ip", "-batch", "-"], input=LINK, text=True, check=True)
         self.addCleanup(subprocess.run, ["ip", "link", "delete", "near"], check=True)
         capture = self.enterContext(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
@@ -40,12 +40,14 @@ class Tests(IsolatedCase):
             for peers in ([invitation], []):
                 with self.invited("office", peers=peers, bind=None, data_dir=data_dir) as node:
                     node.joined(30)
+        with self.start(bind=None, relay=None) as ash, self.start(bind=None, relay=None, peers=ash.ticket) as birch:
+            birch.joined(30)
         capture.setblocking(False)
         with contextlib.suppress(BlockingIOError):
             self.fail(f"a packet was sent to {next(unicast_destinations(capture))}")
-        # The capture works: a node with a name and a secret looks for the relays of n0.
+        # The capture works: on request, a node looks for the relays of n0.
         capture.settimeout(30)
-        self.start(bind=None, relay=None)
+        self.start(bind=None, relay=True)
         self.assertTrue(next(unicast_destinations(capture)))
 
     def test_data_directory_keeps_the_port(self) -> None:

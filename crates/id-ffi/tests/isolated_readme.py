@@ -1,7 +1,10 @@
 """Runs the README's programs that need nothing but the package. Also checks an installed wheel."""
 
+import os
+import secrets
 import signal
 import sys
+from unittest import mock
 
 from support import IsolatedCase, readme_blocks
 
@@ -10,6 +13,7 @@ class Tests(IsolatedCase):
     def test_programs_find_each_other(self) -> None:
         watch, serve, call = [block for block in readme_blocks() if "flask" not in block and "gunicorn" not in block]
         directory = self.directory()
+        self.enterContext(mock.patch.dict(os.environ, SECRET=secrets.token_hex(32)))
         watchers = [self.run_program(sys.executable, "-u", "-c", watch, cwd=directory) for _ in range(2)]
         for watcher in watchers:
             watcher.expect("^UP [0-9a-f]{64}")

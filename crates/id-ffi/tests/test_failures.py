@@ -34,9 +34,10 @@ class Tests(Case):
                 self.assertRaises(PeerLost, ash.connect, peer, ECHO)
 
     def test_readme_server_outlives_interrupted_clients(self) -> None:
-        ash = self.start("my program", secret="known only to its users")
+        ash = self.start("my program")
+        self.enterContext(mock.patch.dict(os.environ, SECRET="theirs"))
         [code] = [block for block in readme_blocks() if ".accept()" in block]
-        server = self.script(code.replace("relay=False", "relay=False, bind='127.0.0.1:0', peers=sys.argv[1:]"), ash.ticket)
+        server = self.script(code.replace("protocols=", "bind='127.0.0.1:0', peers=sys.argv[1:], protocols="), ash.ticket)
         for n in range(int(os.environ.get("REQUESTS", "60"))):
             with ash.connect(ash.find(role="greeter"), "greet/1") as connection:
                 send, recv = connection.open_bi()
@@ -60,9 +61,8 @@ class Tests(Case):
         birch = self.start(peers=self.start().ticket)
         self.assertRaisesRegex(DiscoveryError, "does not serve", birch.connect, birch.find(), ECHO)
 
-    def test_surprises_are_logged(self) -> None:
-        ash = self.start(protocols=ECHO, relay=f"http://127.0.0.1:{free_port()}")
-        self.log.expect("serves_outsiders")
+    def test_timeout_as_a_tag_is_logged(self) -> None:
+        ash = self.start()
         with self.assertRaises(TimeoutError), sync.timeout(0):
             ash.find(timeout="1")
         self.log.expect("timeout_is_tag")

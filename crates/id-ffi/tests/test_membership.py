@@ -6,13 +6,14 @@ from id_discovery import (
     ConnectionClosed,
     DiscoveryError,
     EventKind,
+    IncompleteList,
     InvalidArgument,
     NobodyMet,
     NotMember,
     PeerState,
     sync,
 )
-from support import ECHO, Case, free_port
+from support import ECHO, LOCAL, Case, free_port
 
 SECRET = "correct-horse-battery-staple"
 
@@ -23,43 +24,61 @@ class Tests(Case):
             caller.connect(server.id, ECHO).accept_uni()
         self.assertEqual(closed.exception.code, 403)
 
-    def test_members_only_refuses_an_unset_secret(self) -> None:
+    def test_unset_secret_is_an_error(self) -> None:
+        for members_only in (None, True):
+            with self.assertRaisesRegex(InvalidArgument, "anybody can become a member"):
+                self.start(secret=None, members_only=members_only)
         with self.assertRaisesRegex(InvalidArgument, "anybody can become a member"):
-            self.start(secret=None, members_only=True)
-        on_purpose = self.enterContext(sync.Discovery.start("tests", members_only=True, relay=False, bind="127.0.0.1:0"))
-        self.assertEqual(self.start(secret=None, peers=on_purpose.ticket).find().id, on_purpose.id)
+            sync.Discovery.start("tests", invitation=None, **LOCAL)
+        on_purpose = self.enterContext(sync.Discovery.start("tests", **LOCAL))
+        self.assertEqual(self.start(secret=None, members_only=False, peers=on_purpose.ticket).find().id, on_purpose.id)
 
     def test_outsider_never_reaches_accept(self) -> None:
-        ash = self.start(protocols=ECHO, members_only=True)
+        ash = self.start(protocols=ECHO)
         for secret in ("another", None):
-            self.assert_refused(self.start(secret=secret, peers=ash.ticket), ash)
-        newcomer = self.start(peers=ash.ticket, members_only=True)
+            self.assert_refused(self.start(secret=secret, members_only=False, peers=ash.ticket), ash)
+        newcomer = self.start(peers=ash.ticket)
         with newcomer.connect(ash.id, ECHO):
             self.assertEqual(next(ash.accept()).peer, newcomer.id)
 
-    def test_accept_serves_any_caller_by_default(self) -> None:
-        ash = self.start(protocols=ECHO)
-        outsider = self.start(secret="another", peers=ash.ticket)
-        with outsider.connect(ash.id, ECHO):
-            self.assertEqual(next(ash.accept()).peer, outsider.id)
+    def test_outsider_is_served_on_request_or_without_a_secret(self) -> None:
+        without_secret = self.enterContext(sync.Discovery.start("tests", protocols=ECHO, **LOCAL))
+        for ash in (self.start(protocols=ECHO, members_only=False), without_secret):
+            outsider = self.start(secret="another", members_only=False, peers=ash.ticket)
+            with outsider.connect(ash.id, ECHO):
+                self.assertEqual(next(ash.accept()).peer, outsider.id)
 
     def test_connect_rejects_an_outsider(self) -> None:
-        outsider = self.start(secret="another", protocols=ECHO)
+        outsider = self.start(secret="another", members_only=False, protocols=ECHO)
         with self.assertRaisesRegex(NotMember, "not a member"):
-            self.start(peers=outsider.ticket, members_only=True).connect(outsider.id, ECHO)
+            self.start(peers=outsider.ticket).connect(outsider.id, ECHO)
+
+    def test_try_peers_fails_until_the_list_is_complete(self) -> None:
+        data_dir = self.directory()
+        with self.start(data_dir=data_dir) as stopped:
+            ticket = stopped.ticket
+        birch = self.start(peers=ticket)
+        with self.assertRaisesRegex(IncompleteList, "incomplete list of peers: (joining|isolated): ") as raised:
+            birch.try_peers()
+        self.assertIn(raised.exception.standing.state, ("joining", "isolated"))
+        self.assertEqual(birch.peers(), [])
+        ash = self.start(data_dir=data_dir, peers=birch.ticket)
+        birch.joined(30)
+        birch.find()
+        self.assertEqual([peer.id for peer in birch.try_peers()], [ash.id])
 
     def test_access_lists_disconnect_and_refuse(self) -> None:
-        ash = self.start(protocols=ECHO, members_only=True)
+        ash = self.start(protocols=ECHO)
         birch = self.start(peers=ash.ticket, protocols=ECHO)
         connection = birch.connect(ash.id, ECHO)
         accepted = next(ash.accept())
         ash.set_access(deny=accepted.peer)
         self.assertIn("403", connection.closed())
         for settings in ({"deny": birch.id}, {"allow": [ash.id]}):
-            cedar = self.start(peers=birch.ticket, members_only=True, **settings)
+            cedar = self.start(peers=birch.ticket, **settings)
             with self.assertRaises(DiscoveryError):
                 cedar.connect(birch.id, ECHO)
-        with self.start(peers=birch.ticket, members_only=True, allow=birch.id).connect(birch.id, ECHO) as allowed:
+        with self.start(peers=birch.ticket, allow=birch.id).connect(birch.id, ECHO) as allowed:
             self.assertEqual(allowed.peer, birch.id)
 
     def test_invitation_is_enough(self) -> None:
@@ -71,15 +90,14 @@ class Tests(Case):
             ash = self.invited(invitation=invitation + "\n", protocols=ECHO, tags={"role": "first"})
             self.assertEqual(ash.find().name, "cellar")
             self.assertEqual(self.invited("office", peers=invitation).find(role="first").id, ash.id)
-            self.assert_refused(self.start("office", peers=ash.ticket), ash)
+            self.assert_refused(self.start("office", members_only=False, peers=ash.ticket), ash)
 
     def test_ticket_beside_a_secret_only_names_peers(self) -> None:
         ticket = self.office_with_secret(SECRET).cli("ticket", "--with-secret")
         ash = self.start("office", secret=SECRET, peers=ticket, protocols=ECHO)
         self.assertEqual(ash.find().name, "cellar")
-        other = self.start("office", secret="another", peers=[ticket, ash.ticket])
-        with other.connect(ash.id, ECHO):
-            self.assertEqual(next(ash.accept()).peer, other.id)
+        other = self.start("office", secret="another", members_only=False, peers=[ticket, ash.ticket])
+        self.assert_refused(other, ash)
 
     def test_conflict_with_the_invitation_is_an_error(self) -> None:
         roster = self.office().cli("invite", "--name", "app", "--reusable")
@@ -91,7 +109,7 @@ class Tests(Case):
                 (invitation, {}, "pass invitations as `invitation`"),
                 (None, {"invitation": invitation[:-9]}, "invalid invitation"),
                 ("office", {"peers": invitation[:-9]}, "invalid ticket"),
-                ("office", {"deny": invitation}, "invalid node id"),
+                ("office", {"secret": SECRET, "deny": invitation}, "invalid node id"),
             ]:
                 with self.assertRaisesRegex(InvalidArgument, why) as raised:
                     self.invited(network, **settings)
@@ -141,6 +159,7 @@ class Tests(Case):
         self.assertIn("403", connection.closed())
         self.log.expect_message("has revoked this machine")
         self.assertEqual(laptop.standing().state, "revoked")
+        self.assertRaisesRegex(IncompleteList, "revoked", laptop.try_peers)
         with self.assertRaises(ConnectionClosed):
             accepted.accept_uni()
 

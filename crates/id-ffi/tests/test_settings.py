@@ -127,8 +127,8 @@ class Tests(Case):
         for invitation in invitations:
             with self.invited(invitation=invitation, data_dir=self.directory()) as node:
                 node.joined(30)
-        ash = self.start(protocols=ECHO, members_only=True)
-        self.start(secret=secret, peers=ash.ticket).connect(ash.id, ECHO).closed()
+        ash = self.start(protocols=ECHO)
+        self.start(secret=secret, members_only=False, peers=ash.ticket).connect(ash.id, ECHO).closed()
         self.log.expect("other_network")
         self.assertEqual(self.log.expect("peer_added").levelno, logging.INFO)
         # Another thread delivers the records, in order. The refusal is the last one that this test causes.

@@ -35,8 +35,8 @@ class Tests(Case):
                 self.assertFalse(inspect.iscoroutinefunction(getattr(blocking, method)), method)
 
     def test_threads_share_a_connection(self) -> None:
-        ash = self.start(protocols=ECHO, members_only=True)
-        birch = self.start(peers=ash.ticket, members_only=True)
+        ash = self.start(protocols=ECHO)
+        birch = self.start(peers=ash.ticket)
 
         def request(number: int) -> bytes:
             with sync.timeout(TIMEOUT):
@@ -50,8 +50,8 @@ class Tests(Case):
             self.assertEqual(list(pool.map(request, range(200))), [b"%d" % number for number in range(200)])
 
     def test_topic_delivers_messages(self) -> None:
-        ash = self.start(tags={"role": "any"}, members_only=True)
-        birch = self.start(tags={"role": "any"}, members_only=True, peers=ash.ticket)
+        ash = self.start(tags={"role": "any"})
+        birch = self.start(tags={"role": "any"}, peers=ash.ticket)
         received, sent = ash.join_topic(bytes(32), "role"), birch.join_topic(bytes(32), "role")
         sent.broadcast(b"to all")
         self.assertEqual(next(received), b"to all")

@@ -95,6 +95,8 @@ function toError(failure: Failure): errors.DiscoveryError {
       return new errors.NotMemberError(failure.message);
     case "peer_lost":
       return new errors.PeerLostError(failure.message);
+    case "incomplete_list":
+      return new errors.IncompleteListError(failure.message, failure.standing);
     case "closed":
       return new errors.ConnectionClosedError(failure.code ?? undefined, failure.reason);
     case "reset":

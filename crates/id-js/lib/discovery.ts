@@ -56,9 +56,17 @@ export class Discovery implements AsyncDisposable {
     return unwrap(this.#inner.standing());
   }
 
-  /** Returns the listed peers, including suspected ones. */
+  /** Returns the listed peers, including suspected ones, even if the list is incomplete. */
   peers(): Peer[] {
     return unwrap(this.#inner.peers()).map(toPeer);
+  }
+
+  /**
+   * Returns the same as `peers`, if that list is complete. Throws an `IncompleteListError` while
+   * this node is joining or isolated, or has lost its membership.
+   */
+  tryPeers(): Peer[] {
+    return unwrap(this.#inner.tryPeers()).map(toPeer);
   }
 
   /** Returns the peers that have left, are lost or are out of reach; see `rememberGone`. */

@@ -1,9 +1,12 @@
+import type { Standing } from "./peer.js";
+
 /** The values of {@link DiscoveryError.code}. */
 export type ErrorCode =
   | "ERR_ID_FAILED"
   | "ERR_ID_INVALID_ARGUMENT"
   | "ERR_ID_TIMEOUT"
   | "ERR_ID_LEFT"
+  | "ERR_ID_INCOMPLETE_LIST"
   | "ERR_ID_NOT_MEMBER"
   | "ERR_ID_PEER_LOST"
   | "ERR_ID_CONNECTION_CLOSED"
@@ -32,6 +35,19 @@ export class TimeoutError extends DiscoveryError {
 /** The node has left the network or the topic. */
 export class LeftError extends DiscoveryError {
   override readonly code = "ERR_ID_LEFT";
+}
+
+/** The list of peers may be incomplete. */
+export class IncompleteListError extends DiscoveryError {
+  override readonly code = "ERR_ID_INCOMPLETE_LIST";
+
+  constructor(
+    message: string,
+    /** The node's standing, which gives the cause. */
+    readonly standing: Standing,
+  ) {
+    super(message);
+  }
 }
 
 /** The peer is not a member of the network. */

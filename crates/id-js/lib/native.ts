@@ -8,6 +8,7 @@ import { addonName, addonPackage } from "./platform.js";
 export type Failure =
   | { kind: "invalid" | "failed" | "timeout" | "left" | "not_member"; message: string }
   | { kind: "peer_lost"; message: string }
+  | { kind: "incomplete_list"; message: string; standing: import("./peer.js").Standing }
   | { kind: "closed"; code: number | null; reason: string }
   | { kind: "reset"; code: number };
 
@@ -72,6 +73,7 @@ export interface Discovery {
   ticket(): Outcome<string>;
   standing(): Outcome<import("./peer.js").Standing>;
   peers(): Outcome<Peer[]>;
+  tryPeers(): Outcome<Peer[]>;
   gone(): Outcome<Peer[]>;
   forget(id: string): Call<boolean>;
   joined(timeout?: number): Call<void>;

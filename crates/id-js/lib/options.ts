@@ -35,7 +35,7 @@ export interface StartOptions extends AbortOptions, AccessList {
   /**
    * The relays that reach nodes behind NAT: URLs, `true` for the public ones of n0, or `false` for
    * none. By default an open network uses n0's, and an invited node the relays that its invitation
-   * names, or else the network's hubs. A node with a `secret` uses none.
+   * names, or else the network's hubs. A node with only a `secret` uses none.
    */
   relay?: boolean | Strings | undefined;
   /** The token that the relays at the given URLs require. */

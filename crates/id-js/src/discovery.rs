@@ -55,19 +55,17 @@ impl Discovery {
 
     #[napi]
     pub fn standing(&self, env: &Env) -> Result<Object<'static>> {
-        outcome(
-            env,
-            self.0.standing().map(|it| Standing {
-                state: it.state,
-                cause: it.cause,
-                advice: it.advice,
-            }),
-        )
+        outcome(env, self.0.standing().map(Standing::from))
     }
 
     #[napi]
     pub fn peers(&self, env: &Env) -> Result<Object<'static>> {
         outcome(env, self.0.peers().map(convert))
+    }
+
+    #[napi]
+    pub fn try_peers(&self, env: &Env) -> Result<Object<'static>> {
+        outcome(env, self.0.try_peers().map(convert))
     }
 
     #[napi]

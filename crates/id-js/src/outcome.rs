@@ -6,6 +6,8 @@ use napi::{
     bindgen_prelude::{Object, ToNapiValue},
 };
 
+use crate::peer::Standing;
+
 /// Converts a result to `{ value }` or `{ failure }`.
 pub(crate) fn outcome(
     env: &Env,
@@ -39,6 +41,10 @@ fn failure(env: &Env, error: DiscoveryError) -> Result<Object<'static>> {
         DiscoveryError::Left => "left",
         DiscoveryError::NotMember => "not_member",
         DiscoveryError::PeerLost => "peer_lost",
+        DiscoveryError::IncompleteList { standing } => {
+            failure.set("standing", Standing::from(standing))?;
+            "incomplete_list"
+        }
     };
     failure.set("kind", kind)?;
     Ok(failure)

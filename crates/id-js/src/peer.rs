@@ -33,6 +33,12 @@ pub struct Standing {
     pub advice: Option<String>,
 }
 
+impl From<ffi::Standing> for Standing {
+    fn from(ffi::Standing { state, cause, advice }: ffi::Standing) -> Self {
+        Self { state, cause, advice }
+    }
+}
+
 impl From<ffi::Peer> for Peer {
     fn from(peer: ffi::Peer) -> Self {
         let ffi::Peer { id, name, tags, agent, state, ip, gone_since } = peer;

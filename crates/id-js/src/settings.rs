@@ -1,4 +1,4 @@
-//! The options of `Discovery.start`, and the defaults in which Node.js differs from Python.
+//! The options of `Discovery.start`, as the settings of id-ffi.
 
 use id_ffi::discovery as ffi;
 use napi::Either;
@@ -38,9 +38,8 @@ impl From<Settings> for ffi::Settings {
         let relay = match settings.relay {
             Some(Either::A(true)) => Some("default".to_owned()),
             Some(Either::B(urls)) if !urls.is_empty() => Some(urls.join(",")),
-            // id-ffi knows whether an invitation or the data directory selects a private network.
-            None if settings.secret.is_none() => None,
-            _ => Some("disabled".to_owned()),
+            Some(_) => Some("disabled".to_owned()),
+            None => None,
         };
         let secs = |millis: Option<f64>| millis.map(|millis| millis / 1000.0);
         Self {
@@ -50,6 +49,7 @@ impl From<Settings> for ffi::Settings {
             name: settings.name,
             tags: settings.tags.into_iter().flatten().collect(),
             protocols: settings.protocols.unwrap_or_default(),
+            // Also in an open network, where that applies the access lists to connections.
             members_only: settings.members_only.or(Some(true)),
             peers: settings.peers.unwrap_or_default(),
             dns: settings.dns.unwrap_or_default(),

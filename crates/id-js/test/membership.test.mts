@@ -1,6 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ConnectionClosedError, Discovery, DiscoveryError, TimeoutError } from "id-discovery";
+import {
+  ConnectionClosedError,
+  Discovery,
+  DiscoveryError,
+  IncompleteListError,
+  TimeoutError,
+} from "id-discovery";
 import { startDaemon } from "./daemon.mjs";
 import { LOOPBACK, next, PROTOCOL, pair, start, temporaryDir } from "./support.mjs";
 
@@ -28,6 +34,29 @@ test("membersOnly false accepts an outsider", async (t) => {
   const outsider = await start(t, { ...OUTSIDER, peers: server.ticket() });
   using _connection = await outsider.connect(server.id, PROTOCOL);
   assert.equal((await next(server.accept())).peer, outsider.id);
+});
+
+test("tryPeers throws until the list is complete", async (t) => {
+  const dataDir = await temporaryDir(t);
+  const stopped = await start(t, { dataDir });
+  const ticket = stopped.ticket();
+  await stopped.leave();
+  const node = await start(t, { peers: ticket });
+  assert.throws(
+    () => node.tryPeers(),
+    (error) =>
+      error instanceof IncompleteListError &&
+      error.code === "ERR_ID_INCOMPLETE_LIST" &&
+      ["joining", "isolated"].includes(error.standing.state),
+  );
+  assert.deepEqual(node.peers(), []);
+
+  const back = await start(t, { dataDir, peers: node.ticket() });
+  await Promise.all([node.joined(), node.find({})]);
+  assert.deepEqual(
+    node.tryPeers().map((peer) => peer.id),
+    [back.id],
+  );
 });
 
 test("setAccess disconnects a denied member", async (t) => {

@@ -22,7 +22,8 @@ test("each program of the README has a test", () => {
 });
 
 test("hello.mjs finds its twin, and leaves at SIGTERM", async (t) => {
-  const [a, b] = [node(t, [path("hello.mjs")]), node(t, [path("hello.mjs")])];
+  const env = { ...process.env, SECRET: "a secret for the twins" };
+  const [a, b] = [node(t, [path("hello.mjs")], { env }), node(t, [path("hello.mjs")], { env })];
   const [idOfB] = await Promise.all([a, b].map((it) => it.line(/^up (\w{64})/)));
   b.child.kill("SIGTERM");
   assert.equal(await b.exited, 0);

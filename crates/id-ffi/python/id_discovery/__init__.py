@@ -1,6 +1,6 @@
 """Peer discovery and connections on iroh.
 
-    async with await Discovery.start("my program", secret="…", members_only=True, relay=False) as id:
+    async with await Discovery.start("my program", secret=os.environ["SECRET"]) as id:
         worker = await id.find(role="worker")
 
 `id_discovery.sync` has the same API without asyncio. Logs go to the logger `id_discovery`.
@@ -13,6 +13,7 @@ from ._discovery import Discovery
 from ._errors import (
     ConnectionClosed,
     DiscoveryError,
+    IncompleteList,
     InvalidArgument,
     Left,
     NobodyMet,
@@ -36,6 +37,7 @@ __all__ = [
     "Event",
     "EventKind",
     "Incoming",
+    "IncompleteList",
     "InvalidArgument",
     "Left",
     "NoMatch",

@@ -63,9 +63,12 @@ class Discovery:
     ) -> Discovery:
         """Starts a node and joins the network with this name and secret, or that of an invitation.
 
-        Without a secret, the name is enough to join. Whitespace around both is ignored, so a secret
-        can be read from a file. A wrong secret or ticket raises no error here; it is logged as a
-        warning, and `joined` detects it.
+        Whitespace around name and secret is ignored, so a secret can be read from a file. A wrong
+        secret or ticket raises no error here; it is logged as a warning, and `joined` detects it.
+
+        Without a secret, the network is open: its name is enough to join. To select it, omit
+        `secret` and `invitation`. `None`, as from an unset variable, is an error there unless
+        `members_only` is `False`.
 
         - `invitation` comes from `id-cli invite` or `id-cli ticket --with-secret`, and is also
           recognized in `peers` unless `secret` is set. It is an error if `network` or `secret`
@@ -75,9 +78,7 @@ class Discovery:
         - `name` and `tags` are announced to peers.
         - `protocols` are the ALPN protocols that `accept` returns connections for.
         - `members_only` restricts `accept`, `connect` and `join_topic` to members of the network.
-          It is on by default only with an invitation. With `True`, an explicit `secret=None` or
-          `invitation=None` is an error if the network would be open.
-          **Without it, `accept` serves any caller.**
+          It is on by default in a private network. `False` serves any caller.
         - `peers` are bootstrap peers: tickets, `host:port` or `id@host:port`. Host names are
           resolved again while the node runs.
         - `dns` lists DNS names whose TXT, SRV or address records name bootstrap peers.
@@ -86,8 +87,8 @@ class Discovery:
           relays and without a secret.
         - `relay` is `True` for the relays and DNS servers of n0, a third party; `False` for none,
           so that only directly reachable nodes are found; or the URLs of your own relays, with
-          `relay_token` if they need one. The default is `True`. With an invitation, it is the
-          relays that this names, or else the network's hubs.
+          `relay_token` if they need one. By default a node with a secret uses none, an invited node
+          the relays that its invitation names or else the network's hubs, and an open network n0's.
         - `bind` is the socket address to bind, such as `127.0.0.1:0` in a test.
         - `advertise` lists external `host[:port]` addresses, such as a published container port.
         - `observer=True` lists peers without announcing this node.
@@ -99,7 +100,7 @@ class Discovery:
         - `join_timeout` is how many seconds to wait for a member to accept an invitation from
           `id-cli invite`, before `NobodyMet` is raised; the default is 60.
         """
-        requires_secret = members_only is True and (secret is None or invitation is None)
+        requires_secret = members_only is not False and (secret is None or invitation is None)
         secret, invitation = (None if it is _OMITTED else it for it in (secret, invitation))
         settings = id_ffi.Settings(
             requires_secret=requires_secret,
@@ -147,8 +148,15 @@ class Discovery:
         return Standing(**vars(self._inner.standing()))
 
     def peers(self) -> list[Peer]:
-        """Returns the currently listed peers."""
+        """Returns the currently listed peers, even if the list is incomplete; see `try_peers`."""
         return [Peer(**vars(peer)) for peer in self._inner.peers()]
+
+    def try_peers(self) -> list[Peer]:
+        """Returns the same as `peers`, if that list is complete.
+
+        Raises `IncompleteList` while this node is joining or isolated, or has lost its membership.
+        """
+        return [Peer(**vars(peer)) for peer in self._inner.try_peers()]
 
     def gone(self) -> list[Peer]:
         """Returns the peers that have left, are lost or are out of reach; see `Peer.state`."""
@@ -215,14 +223,14 @@ class Discovery:
         """Replaces both access lists, and disconnects the peers that they no longer admit.
 
         Unless `allow` is `None`, only its peers are admitted. Peers in `deny` never are. The lists
-        apply to `accept` and `connect` only with `members_only`.
+        apply to `accept` and `connect` if `members_only` is on, as it is in a private network.
         """
         await self._inner.set_access(check.optional(_ids, "allow", allow), _ids("deny", deny))
 
     async def connect(self, peer: Peer | str, protocol: str) -> Connection:
         """Connects to a peer, given as a `Peer` or a node id.
 
-        Raises `PeerLost` once the peer is lost, and with `members_only`, `NotMember` for an outsider.
+        Raises `PeerLost` once the peer is lost, and `NotMember` for an outsider of a private network.
         """
         inner = await self._inner.connect(_id("peer", peer), check.text("protocol", protocol))
         return Connection(inner, self)
@@ -230,7 +238,7 @@ class Discovery:
     def accept(self) -> Incoming[Connection]:
         """Returns the incoming connections, until this node leaves.
 
-        Unless the node is `members_only`, they may come from any caller, even without the secret.
+        In a private network they come only from members, unless `members_only` is `False`.
         """
 
         async def next_connection() -> Connection | None:

@@ -1,5 +1,7 @@
 """The exceptions of this package."""
 
+from ._peer import Standing
+
 
 class DiscoveryError(Exception):
     """The base class of this package's errors."""
@@ -22,6 +24,17 @@ class NobodyMet(DiscoveryError):
 
 class NoMatch(DiscoveryError, TimeoutError):
     """No peer with the requested tags was found before the timeout."""
+
+
+class IncompleteList(DiscoveryError):
+    """The list of peers may be incomplete, for the cause in `standing`."""
+
+    def __init__(self, standing: Standing) -> None:
+        super().__init__(standing)
+        self.standing = standing
+
+    def __str__(self) -> str:
+        return f"incomplete list of peers: {self.standing.state}: {self.standing.cause}"
 
 
 class NotMember(DiscoveryError):

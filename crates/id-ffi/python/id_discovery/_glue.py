@@ -9,9 +9,10 @@ from types import SimpleNamespace
 from typing import Any
 
 from . import _calls, _errors
+from ._peer import Standing
 from .id_ffi import id_ffi
 
-_ERRORS = {
+_ERRORS: dict[str, Callable[..., Exception]] = {
     "Invalid": _errors.InvalidArgument,
     "Failed": _errors.DiscoveryError,
     "Closed": _errors.ConnectionClosed,
@@ -22,6 +23,7 @@ _ERRORS = {
     "NoMatch": _errors.NoMatch,
     "NotMember": _errors.NotMember,
     "PeerLost": _errors.PeerLost,
+    "IncompleteList": lambda standing: _errors.IncompleteList(Standing(**vars(standing))),
 }
 """The exception for each variant of the Rust error."""
 

@@ -1,6 +1,6 @@
 """The API of `id_discovery` with blocking calls, for Flask, Django and scripts.
 
-    with Discovery.start("my program", secret="…", members_only=True, relay=False) as id:
+    with Discovery.start("my program", secret=os.environ["SECRET"]) as id:
         worker = id.find(role="worker", timeout=10)
 
 All objects are thread-safe. Calls need no event loop, and also work inside a running one, as in
@@ -156,6 +156,7 @@ class Discovery(_Wrapper[_discovery.Discovery]):
 
     start = staticmethod(_then(_discovery.Discovery.start, _started))
     peers = _forwarded(_discovery.Discovery.peers)
+    try_peers = _forwarded(_discovery.Discovery.try_peers)
     gone = _forwarded(_discovery.Discovery.gone)
     forget = _blocking(_discovery.Discovery.forget)
     joined = _blocking(_discovery.Discovery.joined)
@@ -188,7 +189,7 @@ class Discovery(_Wrapper[_discovery.Discovery]):
     def accept(self) -> Incoming[Connection]:
         """Returns the incoming connections, until this node leaves.
 
-        Unless the node is `members_only`, they may come from any caller, even without the secret.
+        In a private network they come only from members, unless `members_only` is `False`.
         """
         return Incoming(self._wrapped.accept(), Connection)
 
