@@ -36,7 +36,8 @@ pub fn check_discovery(program: &Path) -> Result<()> {
     let scratch = tempfile::tempdir()?;
     let watchdog = Watchdog::start(scratch.path())?;
     let loopback = Loopback::new(&watchdog)?;
-    let start = || Program::start(&watchdog, &mut loopback.command(program));
+    let start =
+        || Program::start(&watchdog, loopback.command(program).env("SECRET", "of this test"));
     let mut both = [start()?, start()?];
     for program in &mut both {
         program.hear(&["connected to "])?;
