@@ -83,7 +83,7 @@ pub struct Settings {
     #[uniffi(default = None)]
     pub join_timeout: Option<f64>,
     /// Whether connections and gossip topics are restricted to members of the network. Defaults to
-    /// true in a private network. If false, **any caller** is accepted.
+    /// true in a private network, and with any invitation. If false, **any caller** is accepted.
     #[uniffi(default = None)]
     pub members_only: Option<bool>,
     /// Whether to fail instead of entering a network without a secret.

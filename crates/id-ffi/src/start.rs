@@ -132,7 +132,8 @@ impl Plan {
                 Discovery::builder(endpoint, network.clone()).secrets(secrets)
             }
             Entry::Invited { invitation, name } => {
-                let builder = Discovery::invited(endpoint, invitation.clone());
+                // Also if the invitation is for a network without a secret.
+                let builder = Discovery::invited(endpoint, invitation.clone()).members_only(true);
                 name.as_deref().into_iter().fold(builder, Builder::expect_topic)
             }
         };
