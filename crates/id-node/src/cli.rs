@@ -9,6 +9,7 @@ pub(crate) mod heap;
 pub(crate) mod hints;
 pub(crate) mod listeners;
 pub(crate) mod logging;
+pub(crate) mod network;
 pub(crate) mod owner;
 pub(crate) mod peer_log;
 mod probe;

@@ -4,10 +4,7 @@ use std::{io::Write, panic::resume_unwind, process::ExitCode, sync::Arc, thread,
 
 use anyhow::{Context, Result};
 use futures::future::OptionFuture;
-use id_discovery::daemon::{
-    SecretSettings,
-    enrolment::{self, Sponsor},
-};
+use id_discovery::daemon::{SecretSettings, enrolment::Sponsor};
 use iroh::Endpoint;
 use tokio::{net::TcpListener, task::spawn_blocking, time::timeout};
 
@@ -41,7 +38,7 @@ const STACK_SIZE: usize = 8 << 20;
 pub fn main() -> ExitCode {
     cli::heap::share_among_threads();
     #[cfg(windows)]
-    if let Some(outcome) = cli::windows_service::main(|given| with_settings(given, run)) {
+    if let Some(outcome) = cli::windows_service::main(start) {
         return exit_code(LogFormat::Text, outcome);
     }
     let given = Given::read();
@@ -52,7 +49,7 @@ pub fn main() -> ExitCode {
         return change_settings(change, &given);
     }
     match &given.args.command {
-        None => with_settings(&given, run),
+        None => start(&given),
         Some(Command::Config(Config::Show(how))) => show(&given, how.json),
         Some(Command::Completions { shell }) => {
             exit_code(LogFormat::Text, cli::generated::completions(Args::command_line(), *shell))
@@ -82,12 +79,14 @@ fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
         }
     };
     match pending.and_then(|()| plan.perform()).map_err(cli::hints::with_hint) {
-        Ok(contacts) if command.starts() => with_settings(&given, |settings| {
-            let mut settings = settings.clone();
-            settings.live.bootstrap.extend(contacts.peers);
-            run_after(&settings, contacts.sponsor)
-                .inspect_err(|_| cli::enrolment::report_failure(&given))
-        }),
+        Ok(contacts) if command.starts() => {
+            with_settings(Settings::new(&given), &given, |settings| {
+                let mut settings = settings.clone();
+                settings.live.bootstrap.extend(contacts.peers);
+                run_after(&settings, contacts.sponsor)
+                    .inspect_err(|_| cli::enrolment::report_failure(&given))
+            })
+        }
         outcome => exit_code(log_format, outcome.map(drop)),
     }
 }
@@ -104,8 +103,18 @@ fn change_settings(change: &Change, given: &Given) -> ExitCode {
     }
 }
 
-fn with_settings(given: &Given, work: impl FnOnce(&Settings) -> Result<()>) -> ExitCode {
-    let settings = match Settings::new(given).map_err(cli::hints::with_hint) {
+/// Runs the node in the network that its settings or its data directory name.
+fn start(given: &Given) -> ExitCode {
+    let settings = Settings::new(given).and_then(|it| it.check_public_on_purpose().map(|()| it));
+    with_settings(settings, given, |settings| run_after(settings, None))
+}
+
+fn with_settings(
+    settings: Result<Settings>,
+    given: &Given,
+    work: impl FnOnce(&Settings) -> Result<()>,
+) -> ExitCode {
+    let settings = match settings.map_err(cli::hints::with_hint) {
         Ok(settings) => settings,
         Err(error) => {
             // The settings failed to load, so use the log format from the flags or variables.
@@ -140,7 +149,11 @@ fn show(given: &Given, json: bool) -> ExitCode {
     doubt.iter().for_each(|it| logging::note(&format!("warning: {it}")));
     let Some((report, fault)) = of_machine.as_ref().and_then(Report::running) else {
         let given = of_machine.as_ref().unwrap_or(given);
-        return with_settings(given, |it| print(Report::new(it).with_warning(doubt)));
+        return with_settings(Settings::new(given), given, |it| {
+            let refusal = it.check_public_on_purpose().err();
+            let refusal = refusal.map(|why| format!("the node would not start: {why}"));
+            print(Report::new(it).with_warning(doubt).with_warning(refusal))
+        });
     };
     match (print(report), fault) {
         (Ok(()), Some(fault)) => {
@@ -149,10 +162,6 @@ fn show(given: &Given, json: bool) -> ExitCode {
         }
         (printed, _) => exit_code(LogFormat::Text, printed),
     }
-}
-
-fn run(settings: &Settings) -> Result<()> {
-    run_after(settings, None)
 }
 
 /// Runs the node. `sponsor` is the member that has just admitted it, if any.
@@ -188,20 +197,18 @@ async fn run_node(settings: &Settings, sponsor: Option<Sponsor>, logger: &Logger
     let signals = Signals::listen()?;
     let data_dir = settings.data_dir.as_deref().map(DataDir::open).transpose()?.map(Arc::new);
     let secret_key = data_dir.as_ref().map(|dir| dir.identity()).transpose()?;
+    let relay_token = endpoint::configured_token()?;
+    let entered = data_dir.as_deref().map(|dir| cli::network::enter(settings, dir)).transpose()?;
+    if let Some(new) = entered.as_ref().filter(|it| it.live.log_level != settings.live.log_level) {
+        logger.set_level(new.live.log_level)?;
+    }
+    let settings = entered.as_ref().unwrap_or(settings);
     cli::warnings::warn_if_open(&settings.network);
     cli::warnings::warn_of_misplaced(&settings.tags());
     cli::warnings::warn_of_ignored(settings);
     let secrets = settings.secrets(settings.network.clone())?;
-    let relay_token = endpoint::configured_token()?;
     if let Some(dir) = &data_dir {
         dir.save_relay_token(relay_token.as_deref())?;
-        let (network, is_replaced) = secrets.in_use(dir);
-        enrolment::prepare(dir, enrolment::Request::Start(&network))?;
-        let last = dir.save_network(&network)?;
-        last.iter().for_each(|last| cli::warnings::warn_of_change(last, &network));
-        if is_replaced {
-            cli::warnings::warn_of_replaced_secret(settings);
-        }
     }
     let options = EndpointOptions {
         secret_key,

@@ -15,7 +15,7 @@
 //! admission       that roster's id, and the joins with which the node can return to it
 //! hosts           the hosts through which the node joined that roster
 //! hubs            the members that relay for the node, each at the address where it was reached
-//! previous-N/     the keys and files of a private network that was left or replaced
+//! previous-N/     the keys, blobs and saved settings of a network that was left
 //! peers           the last live peers, dialled first after a restart
 //! known           live and departed peers, each with its state and the time of that state
 //! targets         the addresses at which peers last served metrics, once `/targets` was requested
@@ -113,6 +113,8 @@ const SETTINGS: &str = "settings.json";
 /// Maximum length of the settings file. Origin: this is ten times the amount that command-line
 /// flags can hold on Linux.
 const MAX_SETTINGS_LEN: u64 = 2 * 1024 * 1024;
+const SAVED_SETTINGS: &str = "saved.toml";
+const PREVIOUS_SETTINGS: &str = "saved.previous.toml";
 const RELAY_TOKEN: &str = "relay-token";
 const PEERS: &str = "peers";
 const KNOWN: &str = "known";

@@ -2,15 +2,16 @@
 //!
 //! [`Stored::transition`] decides what each command does in each state.
 
+mod confirmation;
 mod flags;
 mod invitation;
 mod join;
 mod relay;
+mod shared_secret;
 #[cfg(unix)]
 mod terminal;
 
 use std::{
-    io::{IsTerminal, Write, stderr, stdin},
     path::{Path, PathBuf},
     sync::Arc,
     time::SystemTime,
@@ -20,12 +21,18 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::daemon::enrolment::{self, Request, Stored, Transition};
 use id_proto::roster::RosterInvitation;
 
+use self::{
+    confirmation::Confirmation, invitation::Invitation, join::Join, shared_secret::SharedSecret,
+};
 pub(crate) use self::{
     flags::{report_failure, save_at_start},
     invitation::follow_file,
 };
-use self::{invitation::Invitation, join::Join};
-use super::{logging, saved, target};
+use super::{
+    logging,
+    saved::{self, Snapshot},
+    target,
+};
 use crate::{
     config_file::LogFormat,
     data_dir::{self, DataDir},
@@ -47,13 +54,13 @@ pub(crate) enum Plan {
     Stay(Target),
     Leave {
         path: PathBuf,
-        is_confirmed: bool,
+        confirmation: Confirmation,
         /// The data directory of this machine's service, if the command leaves that service
         /// unchanged.
         service: Option<PathBuf>,
     },
     /// The invitation contains the secret, and works as a bootstrap ticket.
-    SharedSecret,
+    SharedSecret(SharedSecret),
 }
 
 /// The node that `init` or `join` prepares.
@@ -61,8 +68,7 @@ pub(crate) struct Target {
     path: PathBuf,
     settings: Settings,
     starts: bool,
-    /// Whether the only operator or hub of a network may leave it for another.
-    is_confirmed: bool,
+    confirmation: Confirmation,
     /// The relays inherited from the invitation. `None` if the settings already choose the relays.
     inherited: Option<Relay>,
 }
@@ -82,9 +88,7 @@ impl Plan {
                 Ok(Self::Init { topic, target })
             }
             Enrolment::Join(args) => match invitation::read(args)? {
-                Invitation::Given(text) => {
-                    Ok(Join::new(&text, args, given)?.map_or(Self::SharedSecret, Self::Join))
-                }
+                Invitation::Given(text) => Join::plan(&text, args, given),
                 Invitation::Absent(why) => Target::of_member(given, args, &why).map(Self::Stay),
             },
             Enrolment::Leave(args) => {
@@ -101,7 +105,7 @@ impl Plan {
                 }
                 Ok(Self::Leave {
                     path,
-                    is_confirmed: args.yes,
+                    confirmation: Confirmation::of_flag(args.yes),
                     service: target::passed_over(&chosen),
                 })
             }
@@ -111,14 +115,14 @@ impl Plan {
     /// Changes the data directory.
     pub(crate) fn perform(self) -> Result<join::Contacts> {
         match self {
-            Self::SharedSecret => {}
+            Self::SharedSecret(join) => join.confirm()?,
             Self::Init { topic, target } => init(&topic, &target)?,
             Self::Join(join) => return join.perform(),
             Self::Stay(target) => {
-                target.finish("", &Stored::read(&target.path)?, &Transition::Stay)?
+                target.finish("", &Snapshot::take(&target.path)?, &Transition::Stay)?
             }
-            Self::Leave { path, is_confirmed, service } => {
-                leave(&path, is_confirmed)?;
+            Self::Leave { path, confirmation, service } => {
+                leave(&path, confirmation)?;
                 service.inspect(|dir| report_unchanged(dir));
             }
         }
@@ -152,10 +156,10 @@ pub(crate) fn log_format(given: &Given) -> LogFormat {
 }
 
 fn init(topic: &str, target: &Target) -> Result<()> {
-    let before = Stored::read(&target.path)?;
-    let transition = before.transition(Request::Init(topic));
+    let before = Snapshot::take(&target.path)?;
+    let transition = before.stored.transition(Request::Init(topic));
     if transition != Transition::Stay {
-        let dir = target.open(&before, &transition)?;
+        let dir = target.open(&before.stored, &transition)?;
         enrolment::found(&dir, topic, target.settings.live.name.clone())?;
     }
     target.finish("founded", &before, &transition)?;
@@ -166,16 +170,17 @@ fn init(topic: &str, target: &Target) -> Result<()> {
     Ok(())
 }
 
-fn leave(path: &Path, is_confirmed: bool) -> Result<()> {
+fn leave(path: &Path, confirmation: Confirmation) -> Result<()> {
     super::owner::adopt(path);
-    let stored = Stored::read(path)?;
+    let before = Snapshot::take(path)?;
+    let stored = &before.stored;
     if stored.transition(Request::Leave) == Transition::Stay {
         logging::note(&format!("{} is in no private network", path.display()));
         return Ok(());
     }
     let dir = DataDir::open(path)?;
-    confirm(&stored, path, is_confirmed, "run `id-node leave --yes`")?;
-    let (kept, topic) = (dir.set_aside(true)?, stored.topic().unwrap_or_default());
+    confirmation.before_leave(stored, path)?;
+    let (kept, topic) = (dir.set_aside()?, stored.topic().unwrap_or_default());
     logging::note(&format!("left {topic}; its keys and files are kept in {}", kept.display()));
     if let Some(me) = stored.me.filter(|_| stored.member().is_some() && !stored.is_only_operator())
     {
@@ -184,7 +189,7 @@ fn leave(path: &Path, is_confirmed: bool) -> Result<()> {
             me.fmt_short()
         ));
     }
-    saved::set_aside(path)
+    before.report_switch(path).map(drop)
 }
 
 /// Fails if the service's own settings hold a secret, with which it would enter the network again.
@@ -207,13 +212,6 @@ fn report_unchanged(service: &Path) {
     logging::note(&format!("this machine's service is unchanged: it has --data-dir {dir}"));
 }
 
-fn only_operator(stored: &Stored) -> String {
-    let topic = stored.roster.as_ref().map_or("", |it| it.topic());
-    format!(
-        "this machine is the only operator of {topic}, which can then neither invite nor revoke"
-    )
-}
-
 /// Returns a warning if the node in `path` is the only hub that it knows, and has other members.
 pub(super) fn only_hub(stored: &Stored, path: &Path) -> Option<String> {
     let (roster, me) = (stored.roster.as_ref()?, stored.me?);
@@ -228,28 +226,6 @@ pub(super) fn only_hub(stored: &Stored, path: &Path) -> Option<String> {
             roster.topic()
         )
     })
-}
-
-/// Prompts for confirmation before the only operator or the only hub leaves. Without a terminal, the
-/// hub leaves, and the operator fails with an error that suggests `otherwise`.
-fn confirm(stored: &Stored, path: &Path, is_confirmed: bool, otherwise: &str) -> Result<()> {
-    let is_only_hub = only_hub(stored, path).inspect(|it| logging::note(it)).is_some();
-    let can_ask = stdin().is_terminal() && stderr().is_terminal();
-    if is_confirmed || !(stored.is_only_operator() || is_only_hub && can_ask) {
-        return Ok(());
-    }
-    if stored.is_only_operator() {
-        ensure!(
-            can_ask,
-            "{}: add another with `id-cli operators add NAME`, or {otherwise}",
-            only_operator(stored)
-        );
-        logging::note(&only_operator(stored));
-    }
-    write!(stderr(), "Leave that network? [y/N] ")?;
-    let answer = stdin().lines().next().transpose()?.unwrap_or_default();
-    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing is changed");
-    Ok(())
 }
 
 impl Target {
@@ -282,7 +258,7 @@ impl Target {
             path,
             settings,
             starts: !start.no_start,
-            is_confirmed: start.yes,
+            confirmation: Confirmation::of_flag(start.yes),
             inherited: None,
         })
     }
@@ -305,7 +281,7 @@ impl Target {
     fn open(&self, before: &Stored, transition: &Transition) -> Result<Arc<DataDir>> {
         let dir = DataDir::open(&self.path)?;
         if self.replaces(transition) {
-            confirm(before, &self.path, self.is_confirmed, "repeat this command with --yes")?;
+            self.confirmation.before_switch(before, &self.path)?;
         }
         Ok(dir.into())
     }
@@ -333,23 +309,20 @@ impl Target {
     }
 
     /// Brings the saved settings in line with the new state, and reports it.
-    fn finish(&self, verb: &str, before: &Stored, transition: &Transition) -> Result<()> {
-        if let Some(topic) = before.topic().filter(|_| self.replaces(transition)) {
-            let kept = self.path.join("previous-*");
-            logging::note(&format!(
-                "left {topic}; its keys and files are kept in {}",
-                kept.display()
-            ));
-        }
+    fn finish(&self, verb: &str, before: &Snapshot, transition: &Transition) -> Result<()> {
         let after = Stored::read(&self.path)?;
-        // Compare roster ids, because two networks may have the same topic. A damaged directory of
-        // an earlier release may have no roster id. If its topic matches, keep its settings, since
-        // they may restrict access.
-        let may_be_same =
-            before.roster_id().is_none() && before.roster_topic() == after.roster_topic();
-        if before.roster_id() != after.roster_id() && !may_be_same {
-            saved::set_aside(&self.path)?;
-            self.save_defaults(&after)?;
+        if *transition != Transition::Stay && !after.continues(&before.stored) {
+            if let Some(topic) = before.stored.topic() {
+                let kept = self.path.join("previous-*");
+                logging::note(&format!(
+                    "left {topic}; its keys and files are kept in {}",
+                    kept.display()
+                ));
+            }
+            if !before.report_switch(&self.path)? {
+                saved::set_aside(&self.path)?;
+                self.save_defaults(&after)?;
+            }
         }
         let name = after.member().and_then(|it| it.name.as_deref());
         flags::report_kept(self.settings.layers.given(), &self.path);

@@ -1,22 +1,15 @@
 //! Writes the saved settings, one process at a time.
 
-use std::{
-    path::Path,
-    thread,
-    time::{Duration, Instant},
-};
+use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
+use id_discovery::daemon::enrolment::Stored;
 
 use super::logging::note;
 use crate::{
     data_dir::{SavedSettingsFile, last_network},
     settings::Saved,
 };
-
-/// Timeout for the lock. Origin: each holder waits for a reload, and a playbook may start dozens.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A change of the saved settings. Other processes wait until it is dropped.
 pub(crate) struct Update {
@@ -26,7 +19,7 @@ pub(crate) struct Update {
 
 impl Update {
     pub(crate) fn begin(dir: &Path) -> Result<Self> {
-        let file = lock(dir)?;
+        let file = SavedSettingsFile::lock(dir)?;
         Ok(Self { file, old: Saved::read(dir)? })
     }
 
@@ -40,7 +33,8 @@ impl Update {
         if new.text() == self.old.text() {
             return Ok(false);
         }
-        let copy = (!self.old.is_for(new.topic())).then(|| self.file.back_up()).transpose()?;
+        let other = self.old.text().filter(|_| !self.old.is_for(new.topic()));
+        let copy = other.map(|text| self.file.back_up(text)).transpose()?;
         self.file.write(new.text())?;
         copy.inspect(|copy| report_set_aside(Some(&self.old), copy));
         Ok(true)
@@ -58,15 +52,49 @@ pub(crate) fn in_last_network(saved: &Saved) -> Result<Saved> {
     saved.for_topic(last_network(saved.data_dir())?.as_ref().map(|it| it.topic.as_str()))
 }
 
-/// Moves the settings of a network that was left out of the way, even if they are invalid. Settings
-/// that were saved for no network stay.
-pub(crate) fn set_aside(dir: &Path) -> Result<()> {
-    if SavedSettingsFile::read(dir)?.is_none() {
-        return Ok(());
+/// A data directory's network and saved settings, before a command that may change the network.
+pub(crate) struct Snapshot {
+    pub(crate) stored: Stored,
+    /// The content of the file, even if it is invalid.
+    text: Option<String>,
+    saved: Option<Saved>,
+}
+
+impl Snapshot {
+    pub(crate) fn take(dir: &Path) -> Result<Self> {
+        let (stored, text) = (Stored::read(dir)?, SavedSettingsFile::read(dir)?);
+        Ok(Self { stored, text, saved: Saved::read(dir).ok() })
     }
-    let (file, old) = (lock(dir)?, Saved::read(dir).ok());
+
+    /// Returns whether other settings have taken the place of these.
+    pub(crate) fn is_outdated(&self, dir: &Path) -> Result<bool> {
+        Ok(SavedSettingsFile::read(dir)? != self.text)
+    }
+
+    /// Reports the settings that were set aside with their network, and leaves a copy for the next
+    /// one. Returns whether the directory has got back the settings of its new network.
+    pub(crate) fn report_switch(&self, dir: &Path) -> Result<bool> {
+        if !self.stored.is_private() && !self.is_outdated(dir)? {
+            return Ok(false);
+        }
+        if let Some(text) = &self.text {
+            report_set_aside(self.saved.as_ref(), &SavedSettingsFile::lock(dir)?.back_up(text)?);
+        }
+        let is_restored = SavedSettingsFile::read(dir)?.is_some();
+        if is_restored {
+            note("restored the saved settings of this network");
+        }
+        Ok(is_restored)
+    }
+}
+
+/// Moves the settings of an open network that was left out of the way, even if they are invalid.
+/// Settings that were saved for no network stay.
+pub(crate) fn set_aside(dir: &Path) -> Result<()> {
+    let Some(text) = SavedSettingsFile::read(dir)? else { return Ok(()) };
+    let (file, old) = (SavedSettingsFile::lock(dir)?, Saved::read(dir).ok());
     if old.as_ref().is_none_or(|it| it.topic().is_some()) {
-        let copy = file.back_up()?;
+        let copy = file.back_up(&text)?;
         file.write(None)?;
         report_set_aside(old.as_ref(), &copy);
     }
@@ -81,19 +109,4 @@ fn report_set_aside(old: Option<&Saved>, copy: &Path) {
     ));
     let losses = old.map(|old| Saved::none(old.data_dir()).losses_since(old));
     losses.iter().flatten().for_each(|it| note(it));
-}
-
-fn lock(dir: &Path) -> Result<SavedSettingsFile> {
-    let deadline = Instant::now() + LOCK_TIMEOUT;
-    loop {
-        if let Some(file) = SavedSettingsFile::try_lock(dir)? {
-            return Ok(file);
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "another id-node is changing the settings in {}: try again when it has ended",
-            dir.display()
-        );
-        thread::sleep(POLL_INTERVAL);
-    }
 }

@@ -28,8 +28,8 @@ const LEAVE_EXAMPLES: &str = "\
 Examples:
   id-node leave
 
-Stop the node first. Its keys, roster and blobs move into a subdirectory of the data directory, and
-its saved settings no longer apply. The machine stays on the roster until an operator revokes it.";
+Stop the node first. Its keys, roster, files and saved settings move into a subdirectory of the data
+directory. The machine stays on the roster until an operator revokes it.";
 
 /// A subcommand that enters or leaves a private network.
 #[derive(Debug, Clone, Subcommand)]
@@ -80,7 +80,7 @@ pub struct Start {
     /// Only prepare the data directory, for a service
     #[arg(long)]
     pub no_start: bool,
-    /// Change networks even if this machine is the only operator of its current one
+    /// Leave the current private network without a prompt, even as its only operator
     #[arg(short, long)]
     pub yes: bool,
 }

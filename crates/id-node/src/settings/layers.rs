@@ -310,6 +310,14 @@ impl Layers {
         })
     }
 
+    /// Returns the path of the configuration file, if that sets anything.
+    pub(super) fn edited_file(&self) -> Option<&Path> {
+        let is_edited = |it: &Source| {
+            matches!(it.place, Place::File { .. }) && it.layer.settings().next().is_some()
+        };
+        self.file().filter(|_| self.sources.iter().any(is_edited))
+    }
+
     /// Replaces each flag in `error` with the variable or the file's key that set the option.
     #[doc(hidden)]
     pub fn blame(&self, error: &anyhow::Error) -> anyhow::Error {

@@ -10,7 +10,7 @@ use id_proto::{
     DEFAULT_SECRET, DEFAULT_TOPIC, Invitation, Network, NetworkTag, PeerRef, SignedKeyring, Ticket,
 };
 
-use super::options::Options;
+use super::{bootstrap_list, layers::Layers, options::Options};
 use crate::{
     config::read_secret,
     data_dir,
@@ -96,6 +96,39 @@ fn check_open_on_purpose(
         network.topic()
     );
     Ok(())
+}
+
+/// Fails if only the default selects the public network, although the machine was configured: its
+/// data directory may have been emptied, or a ticket may be missing.
+pub(super) fn check_public_on_purpose(
+    layers: &Layers,
+    network: &Network,
+    data_dir: Option<&Path>,
+) -> Result<()> {
+    let options = &layers.options;
+    let bootstrap = bootstrap_list(options.bootstrap.as_deref())?;
+    let has_ticket = bootstrap.peers.iter().any(|it| matches!(it, PeerRef::Ticket(_)));
+    if network.is_private() || options.topic.is_some() || has_ticket || secret(options)?.is_some() {
+        return Ok(());
+    }
+    if let Previous::In(..) | Previous::Unrecorded(Some(_)) =
+        data_dir.map_or(Ok(Previous::None), previous)?
+    {
+        return Ok(());
+    }
+    let has_peers = !bootstrap.peers.is_empty() || !bootstrap.seeds.is_empty();
+    let sign = match layers.edited_file() {
+        Some(file) => format!("{} has settings, but names no network", file.display()),
+        None if has_peers => return Ok(()),
+        None if options.bootstrap.is_some() => "--bootstrap is empty".to_owned(),
+        None if is_empty("ID_NODE_BOOTSTRAP") => "ID_NODE_BOOTSTRAP is empty".to_owned(),
+        None => return Ok(()),
+    };
+    bail!(
+        "{sign}, and this node has none yet: run `id-node join` or `id-node init` for a private \
+         network, or use --topic {DEFAULT_TOPIC} (in the file, `topic = \"{DEFAULT_TOPIC}\"`) for the \
+         public one"
+    )
 }
 
 fn is_empty(variable: &str) -> bool {

@@ -17,7 +17,10 @@ use super::{
     layers::{Layers, Origin},
     live::Live,
     log::LogFormat,
-    network::{CREDENTIALS_DIRECTORY, accepted, check_tickets, credential, invites, network},
+    network::{
+        CREDENTIALS_DIRECTORY, accepted, check_public_on_purpose, check_tickets, credential,
+        invites, network,
+    },
     options::Options,
     parse_bootstrap,
     saved::Saved,
@@ -141,6 +144,17 @@ impl Settings {
             Ok(layers) => layers.data_dir().ok()?,
             Err(_) => given.args.options.data_dir.clone(),
         }
+    }
+
+    /// Checks that a start would not enter the public network by accident.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node has no network yet, and its configuration file sets something but no
+    /// network, or its list of bootstrap peers is empty.
+    #[doc(hidden)]
+    pub fn check_public_on_purpose(&self) -> Result<()> {
+        check_public_on_purpose(&self.layers, &self.network, self.data_dir.as_deref())
     }
 
     fn check_tickets(&self) -> Result<()> {

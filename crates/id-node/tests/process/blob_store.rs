@@ -220,7 +220,7 @@ async fn root_leaves_all_files_to_the_owner() {
     let home = tempfile::tempdir().unwrap();
     let (dir, config) = (home.path().join("data"), home.path().join("config"));
     fs::set_permissions(home.path(), fs::Permissions::from_mode(0o700)).unwrap();
-    fs::write(&config, "name = 'cellar'").unwrap();
+    fs::write(&config, "name = 'cellar'\ntopic = 'id-peer-discovery-v1'").unwrap();
     fs::create_dir(&dir).unwrap();
     fs::set_permissions(&dir, fs::Permissions::from_mode(0o700)).unwrap();
     chown(&dir, Some(1500), Some(1501)).unwrap();

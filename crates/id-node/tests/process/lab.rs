@@ -27,6 +27,9 @@ pub(crate) const PATIENCE: Duration = id_harness::PATIENCE;
 /// Interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The flags that name the public network, which a first start with a configuration file needs.
+pub(crate) const PUBLIC: [&str; 2] = ["--topic", "id-peer-discovery-v1"];
+
 /// The label of the last startup line.
 const LAST_LABEL: &str = "network";
 

@@ -25,3 +25,4 @@ mod settings;
 mod shutdown;
 mod stalls;
 mod startup;
+mod switches;

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use id_node::id_client::id_proto::{Invitation, Network, PeerRef, Ticket};
 
-use crate::lab::{IdNode, at, ephemeral, id_node, node_json};
+use crate::lab::{IdNode, PUBLIC, at, ephemeral, id_node, node_json};
 
 const TOPIC: &str = "b\u{fc}ro";
 const SECRET: &str = "one\ntwo";
@@ -123,6 +123,44 @@ async fn leaving_a_private_network_must_be_explicit() {
         "{}",
         public.log()
     );
+}
+
+#[tokio::test]
+async fn configured_node_enters_the_public_network_only_by_name() {
+    let home = tempfile::tempdir().unwrap();
+    let [edited, untouched] =
+        [("edited", "name = 'db'"), ("untouched", "#name = 'db'")].map(|(name, text)| {
+            fs::write(home.path().join(name), text).unwrap();
+            home.path().join(name)
+        });
+    let new_dir = || tempfile::tempdir_in(home.path()).unwrap().keep();
+    let peer = ephemeral().start().await;
+    for (key, value, says) in [
+        ("--config", text(&edited), "names no network"),
+        ("--bootstrap", "", "--bootstrap is empty"),
+        ("--bootstrap", ",", "--bootstrap is empty"),
+        ("ID_NODE_BOOTSTRAP", "", "ID_NODE_BOOTSTRAP is empty"),
+    ] {
+        let set = |node: IdNode| match key.starts_with("--") {
+            true => node.args([key, value]),
+            false => node.env(key, value),
+        };
+        let dir = new_dir();
+        for node in [at(&dir), ephemeral()] {
+            let ended = set(node).run().await;
+            ended.assert_code(2).assert_one_line(&[says, "`id-node join`", &PUBLIC.join(" ")]);
+        }
+        assert!(set(at(&dir)).shown().await["warnings"].to_string().contains(says));
+        assert_eq!(joined(&dir, set(at(&dir)).args(PUBLIC)).await.1, "public");
+        assert_eq!(joined(&dir, set(at(&dir))).await.1, "public", "it is recorded");
+    }
+    for flags in [
+        ["--config", text(&untouched), "--name", "attic"],
+        ["--config", text(&edited), "--bootstrap", peer.ticket()],
+    ] {
+        let dir = new_dir();
+        assert_eq!(joined(&dir, at(&dir).args(flags)).await.1, "public", "{flags:?}");
+    }
 }
 
 #[tokio::test]

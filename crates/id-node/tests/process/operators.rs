@@ -11,7 +11,7 @@ use id_node::{
     },
 };
 
-use crate::lab::{Asking, Running, asking, at, ephemeral};
+use crate::lab::{Asking, PUBLIC, Running, asking, at, ephemeral};
 
 impl Asking {
     /// Imports the announcement of `from` into `to`.
@@ -119,7 +119,7 @@ async fn operator_ids_are_validated_and_read_from_variables() {
     let file = home.path().join("config.toml");
     let with_file = |text: String| {
         std::fs::write(&file, text).unwrap();
-        ephemeral().args(["--config", file.to_str().unwrap()])
+        ephemeral().args(PUBLIC).args(["--config", file.to_str().unwrap()])
     };
     for name in ["admin", "operator"] {
         let wrong = ephemeral().args([&format!("--{name}"), "nobody"]).run().await;

@@ -12,7 +12,7 @@ use id_node::{
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::lab::{Asking, PATIENCE, Running, asking, at, ephemeral, eventually};
+use crate::lab::{Asking, PATIENCE, PUBLIC, Running, asking, at, ephemeral, eventually};
 
 fn stranger(seed: u8) -> PublicKey {
     SecretKey::from_bytes(&[seed; 32]).public()
@@ -41,7 +41,7 @@ fn write(file: impl AsRef<Path>, content: &str) {
 
 /// Starts two connected nodes; the first gets `args`.
 async fn two(asking: &Asking, args: [&str; 2]) -> [Running; 2] {
-    let node = ephemeral().args(args).start().await;
+    let node = ephemeral().args(PUBLIC).args(args).start().await;
     let other = ephemeral().args(["--bootstrap", node.ticket()]).start().await;
     for (one, another) in [(&node, &other), (&other, &node)] {
         eventually("they meet", async || asking.knows(one, another.id()).await).await;
@@ -249,7 +249,10 @@ async fn log_level_is_reloaded_unless_set_by_flag() {
 #[tokio::test]
 async fn settings_needing_a_restart_are_logged() {
     asking(async |asking| {
-        let dir = files([("id-node.toml", "announce-interval = 9\nno-dht = true")]);
+        let dir = files([(
+            "id-node.toml",
+            "announce-interval = 9\nno-dht = true\ntopic = 'id-peer-discovery-v1'",
+        )]);
         let config = path(&dir, "id-node.toml");
         let node = ephemeral().args(["--config", &config]).start().await;
         // Writing down a default is not a change.

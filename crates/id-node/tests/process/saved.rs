@@ -230,7 +230,7 @@ async fn settings_do_not_follow_into_another_network() {
     let home = founded("--service ssh=22").await;
     let dir = home.path();
     let visit = at(dir).args(["--topic", "id-peer-discovery-v1"]).start().await;
-    visit.logged("saved for the network `office` do not apply").await;
+    visit.logged("service) no longer apply").await;
     assert_eq!(value(dir, "service").await, Value::Null);
     config(dir, "unset service").await.assert_says(&["is unchanged"]);
     visit.terminate().await.assert_code(0);

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf};
 use id_node::id_client::id_proto::{Invitation, Network, PeerRef, Ticket, iroh_base::SecretKey};
 use tempfile::TempDir;
 
-use crate::lab::{asking, asking_in, at, ephemeral, eventually, id_node, node_json};
+use crate::lab::{PUBLIC, asking, asking_in, at, ephemeral, eventually, id_node, node_json};
 
 const SECRET: &str = "hunter2-hunter2";
 
@@ -70,7 +70,7 @@ async fn bootstrap_dns_can_be_set_in_the_file() {
     let set =
         |name: &str| file(&format!("no-gossip = true\nbootstrap-dns = [\"a.test\", {name:?}]"));
     let (_dir, config) = set("b.test");
-    ephemeral().args(["--config", config.to_str().unwrap()]).start().await;
+    ephemeral().args(PUBLIC).args(["--config", config.to_str().unwrap()]).start().await;
     let (_dir, config) = set("no name");
     let ended = ephemeral().args(["--config", config.to_str().unwrap()]).run().await;
     ended.assert_code(2).assert_one_line(&["bootstrap-dns", "line 2", "no name"]);
@@ -226,7 +226,7 @@ async fn flag_overrides_a_conflicting_variable() {
 async fn switches_can_be_set_to_false() {
     let (_dir, config) = file("ephemeral = true\nno-gossip = true");
     let config = config.to_str().unwrap();
-    let node = crate::lab::offline().args(["--config", config, "--no-gossip=false"]);
+    let node = crate::lab::offline().args(PUBLIC).args(["--config", config, "--no-gossip=false"]);
     assert!(node.start().await.said("peers").starts_with("gossip enabled"));
     let node = ephemeral().env("ID_NODE_NO_GOSSIP", "true");
     assert!(node.start().await.said("peers").starts_with("gossip disabled"));

@@ -54,7 +54,7 @@ const TABLE: [(State, [bool; 5], Option<&str>); 11] = [
     (State::Public,            [true,  false, true, true,  true],  Some("alone")),
     (State::SharedSecret,      [false, false, true, true,  true],  Some("alone")),
     (State::OnlyOperator,      [true,  false, false, false, false], Some("isolated")),
-    (State::OperatorOnVisit,   [true,  false, false, false, false], Some("alone")),
+    (State::OperatorOnVisit,   [true,  false, true, true,  true],  Some("alone")),
     (State::OperatorElsewhere, [true,  false, true, true,  true],  Some("member")),
 ];
 
@@ -160,7 +160,11 @@ fn check(
     let Some(topic) = topic else {
         return check_start(
             world,
-            matches!(state, State::Empty | State::Public).then_some("alone"),
+            matches!(
+                state,
+                State::Empty | State::Public | State::MemberOnVisit | State::OperatorOnVisit
+            )
+            .then_some("alone"),
         );
     };
     world.start(MACHINE, &["--no-mdns"])?;

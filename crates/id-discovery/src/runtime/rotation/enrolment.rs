@@ -2,12 +2,12 @@
 
 mod rejoin;
 mod search;
+mod switch;
 mod transition;
 
 use std::{
     net::SocketAddr,
     panic::{RefUnwindSafe, UnwindSafe, resume_unwind},
-    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -29,12 +29,13 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 pub(super) use self::rejoin::redeem_before_start;
-use self::rejoin::stay;
 pub use self::{
     rejoin::join_before_start,
     search::Search,
+    switch::start,
     transition::{Request, Stored, Transition},
 };
+use self::{rejoin::stay, transition::Fingerprint};
 use super::{fresh_secret, storage};
 use crate::{
     core::{
@@ -55,7 +56,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// verifications.
 const MAX_SAVED: usize = LARGE + 4;
 
-/// An error founding or joining a roster. The node's network is unchanged.
+/// An error founding or joining a roster. The node's network is unchanged, unless a write has failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnrolError {
@@ -122,58 +123,26 @@ impl Enrolled {
     }
 }
 
-/// Saves or restores the existing files as `request` requires. Returns `true` if the directory is
-/// then in the requested state, and `false` if the caller has yet to enter that state.
-///
-/// # Errors
-///
-/// Fails if the request is refused, or the data directory cannot be written.
-pub fn prepare(dir: &DataDir, request: Request<'_>) -> Result<bool, EnrolError> {
-    let stored = Stored::read(dir.path())?;
-    match stored.transition(request) {
-        Transition::Stay => Ok(true),
-        Transition::Enter => Ok(false),
-        Transition::Refuse(topic) => Err(EnrolError::OtherNetwork(topic)),
-        Transition::Replace => keep(dir, &stored).map(|()| false),
-        Transition::Resume(path) => resume(dir, &stored, &path).map(|()| true),
-    }
-}
-
-fn keep(dir: &DataDir, stored: &Stored) -> Result<(), EnrolError> {
-    let path = dir.keep_network()?;
-    warn!(
-        event = "network_kept",
-        topic = stored.topic(),
-        dir = %path.display(),
-        "kept the files of the previous private network"
-    );
-    Ok(())
-}
-
-fn resume(dir: &DataDir, stored: &Stored, from: &Path) -> Result<(), EnrolError> {
-    if stored.network.is_some() || (from != dir.path() && stored.roster.is_some()) {
-        keep(dir, stored)?;
-    }
-    let Some(home) = Stored::read(from)?.home else { return Ok(()) };
-    Ok(dir.restore_network(from, &home)?)
-}
-
 /// Founds a network with a generated secret and a roster, with this node as its operator. If the node
-/// has or had a roster for `topic`, it stays in that network or returns to it.
+/// is in a roster for `topic`, or was an operator of one, it stays in that network or returns to it.
 ///
 /// # Errors
 ///
 /// Fails if the node is in another private network, or its data directory cannot be written.
 pub fn found(dir: &Arc<DataDir>, topic: &str, name: Option<String>) -> Result<(), EnrolError> {
-    if prepare(dir, Request::Init(topic))? {
-        return Ok(());
+    let (stored, request) = (Stored::read(dir.path())?, Request::Init(topic));
+    let transition = stored.transition(request);
+    match &transition {
+        Transition::Stay => return Ok(()),
+        Transition::Refuse(topic) => return Err(EnrolError::OtherNetwork(topic.clone())),
+        Transition::Resume(from) => return Ok(switch::resume(dir, &stored, from, request)?),
+        Transition::Enter | Transition::Replace => {}
     }
     let now = Clock::start().now().unix;
     let keys = SigningKeys { identity: dir.identity()?, operator: Some(dir.make_operator_key()?) };
     let network = Network::derive(topic, &fresh_secret())?;
     let secrets = Secrets::found(network, &keys, name, now).map_err(|_| EnrolError::Name)?;
-    dir.save_hosts(&[])?;
-    save(dir, Files::of(&secrets))
+    enter(dir, &stored, &transition, &[], Files::of(&secrets))
 }
 
 /// Queries a member to find out whether the node was revoked from `roster`. Only a signed
@@ -244,8 +213,11 @@ pub(super) async fn redeem(
     let stored = dir.zip(stored.map(|it| Arc::new(it.with_id(endpoint.id()))));
     let transition = stored.as_ref().map(|(_, it)| it.transition(Request::Join(invitation)));
     if let (Some((dir, stored)), Some(Transition::Resume(from))) = (&stored, &transition) {
-        let (stored, from) = (stored.clone(), from.clone());
-        off_thread(dir, move |dir| resume(dir, &stored, &from)).await?;
+        let (stored, from, invitation) = (stored.clone(), from.clone(), invitation.clone());
+        let resume = move |dir: &Arc<DataDir>| {
+            Ok(switch::resume(dir, &stored, &from, Request::Join(&invitation))?)
+        };
+        off_thread(dir, resume).await?;
     }
     if let (Some(dir), Some(Transition::Stay | Transition::Resume(_))) = (dir, &transition)
         && let Some(enrolled) = stay(endpoint, dir, (invitation, hosts), name.clone()).await?
@@ -269,6 +241,7 @@ pub(super) async fn redeem(
             .map_err(|_| EnrolError::Name)
     };
     sign()?;
+    let replaces = transition == Some(Transition::Replace);
     let ask = |member: EndpointAddr| async move {
         // Honour `Busy` only from a peer that the search was given, so that a stranger on the local
         // network cannot prolong the search.
@@ -290,7 +263,13 @@ pub(super) async fn redeem(
             }
         };
         let response = response.map_err(failure)?;
-        let earlier = dir.map(|dir| storage::load(dir, now())).unwrap_or_default();
+        // Another network must not inherit the history of this one's secrets, even under its topic.
+        let secrets = || response.keyrings.iter().flat_map(|it| it.networks().unwrap_or_default());
+        let is_known = |used: &Network| secrets().any(|(it, _)| it.tag() == used.tag());
+        let earlier = dir
+            .map(|dir| storage::load(dir, now()))
+            .filter(|it| !replaces || it.used.as_ref().is_some_and(is_known))
+            .unwrap_or_default();
         let files =
             earlier.after_joining(endpoint.id(), invitation.roster, response, now().as_secs());
         let (network, files) = (files.and_then(|it| Some((it.used.clone()?, it))))
@@ -299,15 +278,9 @@ pub(super) async fn redeem(
     };
     let (sponsor, session, network, files) = search.run(endpoint, ask).await?;
     let met_at = session.paths().iter().find_map(socket_of);
-    if let Some((dir, stored)) = stored {
+    if let Some(((dir, stored), transition)) = stored.zip(transition) {
         let (hosts, files) = (hosts.to_vec(), files.clone());
-        let write = move |dir: &Arc<DataDir>| {
-            if transition == Some(Transition::Replace) {
-                keep(dir, &stored)?;
-            }
-            dir.save_hosts(&hosts)?;
-            save(dir, files)
-        };
+        let write = move |dir: &Arc<DataDir>| enter(dir, &stored, &transition, &hosts, files);
         off_thread(dir, write).await?;
     }
     // Fetch some peers to save, because the members named in the invitation may be gone by the next
@@ -397,8 +370,20 @@ fn failure(error: AskError) -> EnrolError {
     }
 }
 
-fn save(dir: &DataDir, files: Files) -> Result<(), EnrolError> {
-    Ok(files.into_save().try_perform(|it| storage::write(Some(dir), it)).1?)
+/// Records the network of `files` in place of `stored`.
+fn enter(
+    dir: &DataDir,
+    stored: &Stored,
+    transition: &Transition,
+    hosts: &[Seed],
+    files: Files,
+) -> Result<(), EnrolError> {
+    let secrets = files.kept.history.0.iter().map(|(tag, _)| *tag).collect();
+    let next = Fingerprint { roster: files.roster.as_ref().map(Roster::id), secrets };
+    switch::vacate(dir, stored, transition, &next)?;
+    dir.save_hosts(hosts)?;
+    files.into_save().try_perform(|it| storage::write(Some(dir), it)).1?;
+    Ok(switch::reclaim(dir, &[])?)
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ impl Drop for SecretsClaim {
     }
 }
 
-const NETWORK_STALE: &str = "network.stale";
+pub(super) const NETWORK_STALE: &str = "network.stale";
 
 impl DataDir {
     /// Claims the directory for one network's secrets. Returns `None` if another network has
@@ -102,7 +102,12 @@ impl DataDir {
 
 /// Reads the secret history in `data_dir`. Returns an empty one if the file is unreadable.
 pub fn secret_history(data_dir: &Path) -> SecretHistory {
-    read(&data_dir.join(KEYRING)).unwrap_or_default().history
+    read_in(data_dir).history
+}
+
+/// Reads the file in `data_dir`. An unreadable one counts as empty.
+pub(crate) fn read_in(data_dir: &Path) -> KeptKeyring {
+    read(&data_dir.join(KEYRING)).unwrap_or_default()
 }
 
 fn read(path: &Path) -> io::Result<KeptKeyring> {

@@ -1,6 +1,6 @@
 //! The record of the last network, and of an unfinished enrolment.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 pub(super) use id_client::local::{ENROLLING, NETWORK};
 use id_client::local::{last_network, pending_enrolment};
@@ -13,10 +13,15 @@ impl DataDir {
     #[doc(hidden)]
     pub fn save_network(&self, network: &Network) -> Result<Option<Invitation>, DataDirError> {
         let last = save_network(&self.path, network)?;
-        if let Some(file) = pending_enrolment(&self.path).filter(|_| network.is_private()) {
-            fs::remove_file(&file).map_err(DataDirError::io(&file))?;
+        if network.is_private() && pending_enrolment(&self.path).is_some() {
+            self.end_enrolment()?;
         }
         Ok(last)
+    }
+
+    /// Lets the node start in an open network again.
+    pub(crate) fn end_enrolment(&self) -> Result<(), DataDirError> {
+        self.remove(ENROLLING)
     }
 
     /// Returns the network that was last recorded, under its newest secret. A node records it when it

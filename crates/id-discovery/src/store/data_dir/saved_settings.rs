@@ -4,18 +4,21 @@ use std::{
     fs::{self, File, TryLockError},
     io::{self, ErrorKind},
     path::{Path, PathBuf},
+    thread,
+    time::{Duration, Instant},
 };
 
-use super::{DataDirError, files, lock};
+use super::{DataDirError, PREVIOUS_SETTINGS, SAVED_SETTINGS, files, lock};
 use crate::store::text;
 
-const SAVED: &str = "saved.toml";
-const PREVIOUS: &str = "saved.previous.toml";
 const LOCK: &str = "saved.lock";
 /// Origin: that of a configuration file.
 const MAX_LEN: u64 = 128 * 1024;
 /// Number of attempts at a write. Origin: each starting node can make one of them fail.
 const MAX_ATTEMPTS: usize = 3;
+/// Timeout for the lock. Origin: each holder waits for a reload, and a playbook may start dozens.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The exclusive right to change the saved settings. It is independent of the directory's lock.
 #[doc(hidden)]
@@ -28,7 +31,7 @@ pub struct SavedSettingsFile {
 impl SavedSettingsFile {
     /// Returns the path of the file in `data_dir`.
     pub fn path(data_dir: &Path) -> PathBuf {
-        data_dir.join(SAVED)
+        data_dir.join(SAVED_SETTINGS)
     }
 
     /// Reads the file, which needs no lock. Returns `None` if it is missing.
@@ -42,16 +45,26 @@ impl SavedSettingsFile {
         }
     }
 
-    /// Takes the lock, and creates a missing directory. Returns `None` if another process holds it.
-    pub fn try_lock(data_dir: &Path) -> Result<Option<Self>, DataDirError> {
+    /// Waits for the lock, and creates a missing directory.
+    pub fn lock(data_dir: &Path) -> Result<Self, DataDirError> {
         files::create_private_dir(data_dir).map_err(DataDirError::io(data_dir))?;
         let path = data_dir.join(LOCK);
         let file = refuse_special(&path).and_then(|()| files::open_or_create(&path));
         let file = file.map_err(DataDirError::io(&path))?;
-        match lock::try_lock(&file) {
-            Ok(()) => Ok(Some(Self { dir: data_dir.to_owned(), _lock: file })),
-            Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(why)) => Err(DataDirError::NoLocks { path, why }),
+        let deadline = Instant::now() + LOCK_TIMEOUT;
+        loop {
+            match lock::try_lock(&file) {
+                Ok(()) => return Ok(Self { dir: data_dir.to_owned(), _lock: file }),
+                Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                    thread::sleep(POLL_INTERVAL);
+                }
+                Err(TryLockError::WouldBlock) => {
+                    let why =
+                        "another id-node is changing the settings: try again when it has ended";
+                    return Err(DataDirError::Io { path, why: io::Error::other(why) });
+                }
+                Err(TryLockError::Error(why)) => return Err(DataDirError::NoLocks { path, why }),
+            }
         }
     }
 
@@ -65,10 +78,10 @@ impl SavedSettingsFile {
         written.map_err(DataDirError::io(&path))
     }
 
-    /// Copies the file, in place of an earlier copy. Returns the copy's path.
-    pub fn back_up(&self) -> Result<PathBuf, DataDirError> {
-        let (path, text) = (self.dir.join(PREVIOUS), Self::read(&self.dir)?);
-        write(&path, &text.unwrap_or_default()).map_err(DataDirError::io(&path))?;
+    /// Writes the settings of the previous network, in place of earlier ones. Returns their path.
+    pub fn back_up(&self, text: &str) -> Result<PathBuf, DataDirError> {
+        let path = self.dir.join(PREVIOUS_SETTINGS);
+        write(&path, text).map_err(DataDirError::io(&path))?;
         Ok(path)
     }
 }

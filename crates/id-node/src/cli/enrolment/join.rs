@@ -15,9 +15,9 @@ use id_proto::{
 use iroh::Endpoint;
 use tokio::time::timeout;
 
-use super::{Target, relay};
+use super::{Confirmation, Plan, SharedSecret, Target, relay};
 use crate::{
-    cli::{hints, logging::note},
+    cli::{hints, logging::note, saved::Snapshot},
     data_dir::{self, DataDir, RuntimeFile},
     endpoint::{self, EndpointOptions, Relay},
     settings::{self, Given, Settings},
@@ -57,21 +57,15 @@ pub(crate) struct Join {
 }
 
 impl Join {
-    /// Returns `None` for an invitation with a secret, which is added to the bootstrap peers.
-    pub(super) fn new(
-        text: &str,
-        args: &settings::Join,
-        given: &mut Given,
-    ) -> Result<Option<Self>> {
+    /// Validates a `join` with either kind of invitation.
+    pub(super) fn plan(text: &str, args: &settings::Join, given: &mut Given) -> Result<Plan> {
         let starts = !args.start.no_start;
         let (invitation, hosts) = match (RosterInvitation::parse_with_hosts(text), text.parse()) {
             (Ok(parsed), _) => parsed,
-            (_, Ok(PeerRef::Ticket(ticket @ Ticket { invitation: Some(_), .. }))) => {
+            (_, Ok(PeerRef::Ticket(ref ticket @ Ticket { invitation: Some(ref names), .. }))) => {
                 ensure!(starts, "--no-start needs an invitation from `id-cli invite`");
-                let bootstrap = given.with_file()?.options.bootstrap;
-                let others = bootstrap.map(|it| format!(",{it}")).unwrap_or_default();
-                given.args.options.bootstrap = Some(format!("{ticket}{others}"));
-                return Ok(None);
+                return SharedSecret::new(ticket, names.network()?, args, given)
+                    .map(Plan::SharedSecret);
             }
             (Err(_), _)
                 if args.invitation.is_some() && !text.to_lowercase().contains("idticket") =>
@@ -98,6 +92,7 @@ impl Join {
         let mut target = Target::new(given, &args.start, Some(&invitation), |it| {
             it.roster_id() == Some(invitation.roster)
         })?;
+        target.confirmation = Confirmation::of_join(args);
         let roster = Stored::read(&target.path).ok().and_then(|it| it.roster_id());
         if target.settings.uses_hubs() && roster != Some(invitation.roster) {
             target.inherited = invitation.peers.first().and_then(Relay::of_inviter);
@@ -119,7 +114,7 @@ impl Join {
             peers.iter().flat_map(|it| it.ip_addrs().map(|addr| format!("{}@{addr}", it.id)));
         let hosts =
             search.hosts.seeds.iter().cloned().chain(addrs.flat_map(|it| it.parse())).collect();
-        Ok(Some(Self { invitation, hosts, search, target }))
+        Ok(Plan::Join(Self { invitation, hosts, search, target }))
     }
 
     /// Prepares the data directory.
@@ -129,23 +124,24 @@ impl Join {
     }
 
     fn enrol(mut self) -> Result<Contacts> {
-        let before = Stored::read(&self.target.path)?;
+        let snapshot = Snapshot::take(&self.target.path)?;
+        let before = &snapshot.stored;
         let mut transition = before.transition(Request::Join(&self.invitation));
         self.search.peers.retain(|peer| Some(peer.id) != before.me);
         let is_running = transition == Transition::Stay && data_dir::is_locked(&self.target.path);
         let mut sponsor = None;
         if is_running && !self.target.starts {
-            self.check_running(&before)?;
+            self.check_running(before)?;
         } else {
-            let dir = self.target.open(&before, &transition)?;
-            if self.is_revoked(&dir, &before)? {
+            let dir = self.target.open(before, &transition)?;
+            if self.is_revoked(&dir, before)? {
                 // Require a new invitation. A service repeats its `join` at each restart, and would
                 // otherwise undo its revocation by joining with a new identity.
                 ensure!(
-                    !may_have_used(&before, &self.invitation),
+                    !may_have_used(before, &self.invitation),
                     "this machine was revoked: get a new invitation from an operator's `id-cli invite`"
                 );
-                let kept = dir.set_aside(false)?;
+                let kept = dir.set_aside()?;
                 note(&format!(
                     "this machine was revoked, and gets a new identity; the old one is kept in {}",
                     kept.display()
@@ -155,7 +151,7 @@ impl Join {
             sponsor = self.redeem(&dir)?;
             self.target.inherited.take_if(|relay| relay::is_of_hub(relay, &dir.load_peers()));
         }
-        if transition == Transition::Stay && !may_have_used(&before, &self.invitation) {
+        if transition == Transition::Stay && !may_have_used(before, &self.invitation) {
             let is_ephemeral = before.member().is_none_or(|it| it.expires.is_some());
             note(match is_ephemeral && (self.target.starts || !is_running) {
                 true => {
@@ -164,7 +160,7 @@ impl Join {
                 false => "the invitation was not needed, and is not used",
             });
         }
-        self.target.finish("joined", &before, &transition)?;
+        self.target.finish("joined", &snapshot, &transition)?;
         Ok(Contacts { peers: self.search.peers, sponsor })
     }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use id_proto::{
-    Network,
+    Network, NetworkTag,
     iroh_base::PublicKey,
     roster::{RosterId, RosterInvitation},
 };
@@ -24,8 +24,8 @@ pub enum Request<'a> {
     Init(&'a str),
     /// Membership of the invitation's roster.
     Join(&'a RosterInvitation),
-    /// A start in this network.
-    Start(&'a Network),
+    /// A start in this network, with these further accepted secrets.
+    Start(&'a Network, &'a [Network]),
     /// No private network.
     Leave,
 }
@@ -39,11 +39,20 @@ pub enum Transition {
     Resume(PathBuf),
     /// Enter the requested state, which replaces no private network.
     Enter,
-    /// Save a copy of the current private network's files, and then enter the requested state.
+    /// Set the current private network's files aside, and then enter the requested state.
     Replace,
     /// The request is refused, because the directory belongs to the private network with this
     /// topic, which must be left first.
     Refuse(String),
+}
+
+/// The evidence by which a network is recognised. Its topic is none, because two networks may have
+/// the same.
+#[derive(Debug)]
+pub(super) struct Fingerprint {
+    pub(super) roster: Option<RosterId>,
+    /// The tags of the network's known secrets, old and new.
+    pub(super) secrets: Vec<NetworkTag>,
 }
 
 /// The files of a data directory that decide its network.
@@ -61,6 +70,12 @@ pub struct Stored {
     /// The newest known secret of the roster's network.
     pub(super) home: Option<Network>,
     admission: Option<Admission>,
+    /// The tag of the last network, private or open.
+    last: Option<NetworkTag>,
+    /// That tag, and those of the network's other secrets.
+    secrets: Vec<NetworkTag>,
+    /// Whether the last network is private, even if its record was deleted.
+    has_secret: bool,
 }
 
 impl Stored {
@@ -74,11 +89,23 @@ impl Stored {
         let network = data_dir::last_network(path)?.and_then(|it| it.network().ok());
         let roster = data_dir::roster(path, now);
         let keyring = data_dir::keyring(path).ok().flatten();
+        let kept = data_dir::keyring::read_in(path);
+        let last = network.as_ref().map(Network::tag).or(kept.network);
+        let mut secrets: Vec<_> = kept.history.0.iter().map(|(tag, _)| *tag).collect();
+        let in_keyring = keyring.iter().flat_map(|it| it.networks().unwrap_or_default());
+        secrets.extend(in_keyring.map(|(network, _)| network.tag()));
+        // The keyring may be left over from an earlier network.
+        if last.is_none_or(|tag| !secrets.contains(&tag)) {
+            secrets = last.into_iter().collect();
+        }
         let keyring = keyring.filter(|it| roster.as_ref().map(Roster::topic) == Some(&it.topic));
         Ok(Self {
             path: path.to_owned(),
             now,
             me: data_dir::read_key(&path.join("identity"))?.map(|key| key.public()),
+            has_secret: network.as_ref().map_or(last.is_some(), Network::is_private),
+            last,
+            secrets,
             network: network.filter(Network::is_private),
             roster,
             admission: admission::read(path),
@@ -150,6 +177,59 @@ impl Stored {
         self.network.as_ref().map(Network::topic).or(self.roster.as_ref().map(Roster::topic))
     }
 
+    /// Returns whether the directory has the secret or the roster of a private network.
+    pub fn is_private(&self) -> bool {
+        self.has_secret || self.roster.is_some() || self.admission.is_some()
+    }
+
+    /// Returns the fingerprint of the network that the node is in.
+    pub(super) fn fingerprint(&self) -> Fingerprint {
+        let roster = if self.is_home() { self.roster_id() } else { None };
+        Fingerprint { roster, secrets: self.secrets.clone() }
+    }
+
+    /// Returns whether this directory's belongings are those of `network`.
+    ///
+    /// Two rosters decide. Otherwise the network must know this directory's last secret. An older
+    /// one proves nothing, because a revoked machine has it too.
+    pub(super) fn belongs_to(&self, network: &Fingerprint) -> bool {
+        // Release 0.1.6 left a member's files in place while it ran in an open network.
+        let is_away = self.network.is_none() && self.roster.is_some();
+        match (self.roster_id(), network.roster) {
+            (own, other) if is_away => own == other,
+            (Some(own), Some(other)) if self.is_home() => own == other,
+            _ => self.last.is_some_and(|tag| network.secrets.contains(&tag)),
+        }
+    }
+
+    /// Returns whether the node is in the network of `earlier`, a former state of its directory.
+    pub fn continues(&self, earlier: &Self) -> bool {
+        let is_same = self.last.is_some() && self.last == earlier.last;
+        (is_same && self.roster_id() == earlier.roster_id())
+            || earlier.belongs_to(&self.fingerprint())
+    }
+
+    /// Returns whether `network` is the last network, under any of its secrets.
+    pub fn knows(&self, network: &Network) -> bool {
+        self.secrets.contains(&network.tag())
+    }
+
+    /// Returns the network in which `request` resumes this directory, under its saved secret.
+    pub(super) fn resumed_network<'a>(&'a self, request: Request<'a>) -> Option<&'a Network> {
+        match request {
+            Request::Start(new, _) if self.is_started_by(request) => {
+                self.network.as_ref().or(Some(new))
+            }
+            _ => self.home.as_ref(),
+        }
+    }
+
+    /// Returns whether `request` is a start with a secret of the last network.
+    fn is_started_by(&self, request: Request<'_>) -> bool {
+        matches!(request, Request::Start(new, accepted)
+            if accepted.iter().chain([new]).any(|it| self.knows(it)))
+    }
+
     /// Decides what `request` does.
     pub fn transition(&self, request: Request<'_>) -> Transition {
         use Request::{Init, Join, Leave, Start};
@@ -164,50 +244,70 @@ impl Stored {
             Join(new) if is_damaged && self.roster_id() == Some(new.roster) => {
                 return Transition::Enter;
             }
+            Start(..) if self.is_started_by(request) => return Transition::Stay,
             _ => {}
         }
-        if matches!(request, Init(_) | Join(_))
+        if !matches!(request, Leave)
             && !(is_home && self.satisfies(request))
             && let Some(path) = self.resumable(request)
         {
             return Transition::Resume(path);
         }
         match (request, current) {
-            (Start(new), Some(topic)) if new.is_private() && new.topic() == topic => {
-                Transition::Stay
-            }
-            // Starting in a public network changes only the file `network`.
-            (Start(new), None) if !new.is_private() => Transition::Stay,
-            (Init(_) | Join(_), _) if is_home && self.satisfies(request) => Transition::Stay,
+            (Init(new), Some(topic)) if is_home && new == topic => Transition::Stay,
+            (Join(_), _) if is_home && self.satisfies(request) => Transition::Stay,
             (Init(_), Some(topic)) => Transition::Refuse(topic.to_owned()),
             (Join(new), _) if is_home && roster.map(Roster::id) == Some(new.roster) => {
                 Transition::Enter
             }
             (Leave, None) if roster.is_none() => Transition::Stay,
-            (_, None) if roster.is_none() => Transition::Enter,
+            _ if !self.is_private() => Transition::Enter,
             _ => Transition::Replace,
         }
     }
 
-    /// Returns whether the roster is the requested one.
+    /// Returns whether the directory has the requested network, and a secret of it.
     fn satisfies(&self, request: Request<'_>) -> bool {
-        self.roster.as_ref().is_some_and(|roster| match request {
-            Request::Init(topic) => roster.topic() == topic,
-            Request::Join(invitation) => {
-                roster.id() == invitation.roster && self.home.is_some() && self.is_entitled()
+        if self.has_secret && self.is_started_by(request) {
+            return true;
+        }
+        let Some((roster, home)) = self.roster.as_ref().zip(self.home.as_ref()) else {
+            return false;
+        };
+        match request {
+            // A network of that name in which the node is only a member may be anybody's.
+            Request::Init(topic) => {
+                roster.topic() == topic
+                    && self.me.is_some_and(|me| roster.operators().contains(&me))
             }
-            Request::Start(_) | Request::Leave => false,
-        })
+            Request::Join(invitation) => roster.id() == invitation.roster && self.is_entitled(),
+            Request::Start(network, _) => network.tag() == home.tag(),
+            Request::Leave => false,
+        }
     }
 
     /// Returns the newest directory, either this one or a `previous-N`, in which this identity has
-    /// the requested roster.
+    /// the requested network.
     fn resumable(&self, request: Request<'_>) -> Option<PathBuf> {
         // An older copy of the current roster would undo revocations.
         let current = self.roster.as_ref().filter(|_| self.home.is_some()).map(Roster::id);
-        let fits = |it: &Self| it.me == self.me && it.home.is_some() && it.satisfies(request);
+        let fits = |it: &Self| it.me == self.me && it.satisfies(request);
         let kept = previous::all(&self.path).into_iter().rev().flat_map(|it| Self::read(&it));
-        let mut kept = kept.filter(|it| it.roster.as_ref().map(Roster::id) != current);
+        let mut kept =
+            kept.filter(|it| current.is_none() || it.roster.as_ref().map(Roster::id) != current);
         fits(self).then(|| self.path.clone()).or_else(|| Some(kept.find(fits)?.path))
+    }
+
+    /// Returns the `previous-N` that hold belongings of `network`, the newest first. A directory in
+    /// which a node runs keeps its own.
+    pub(super) fn kept_for(&self, network: &Fingerprint) -> Vec<PathBuf> {
+        let mut kept = previous::all(&self.path);
+        kept.retain(|dir| {
+            previous::has_belongings(dir)
+                && !data_dir::is_locked(dir)
+                && Self::read(dir).is_ok_and(|it| it.belongs_to(network))
+        });
+        kept.reverse();
+        kept
     }
 }

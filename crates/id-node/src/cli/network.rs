@@ -1,0 +1,40 @@
+//! Puts the data directory into the network of a start.
+
+use anyhow::Result;
+use id_discovery::daemon::enrolment::{self, Stored};
+
+use super::{logging::note, saved::Snapshot, warnings};
+use crate::{
+    data_dir::{DataDir, last_network},
+    settings::Settings,
+};
+
+/// Records the network of `settings` in `dir`. Returns the settings to run with, which differ if the
+/// saved ones have left or returned with their network.
+pub(crate) fn enter(settings: &Settings, dir: &DataDir) -> Result<Settings> {
+    let path = dir.path();
+    let (last, before) = (last_network(path)?, Snapshot::take(path)?);
+    let (network, is_replaced) =
+        enrolment::start(dir, &settings.secrets(settings.network.clone())?)?;
+    let is_changed = last != Some(network.invitation());
+    if is_changed && let Some(last) = last {
+        warnings::warn_of_change(&last, &network);
+    }
+    if is_replaced {
+        warnings::warn_of_replaced_secret(settings);
+    }
+    let has_switched = is_changed && !Stored::read(path)?.continues(&before.stored);
+    if has_switched && before.stored.topic() == Some(network.topic()) {
+        note(
+            "this secret selects another network of the same name; if only the secret has changed, \
+             stop the node, and move `blobs` and `saved.toml` back from the last previous-N",
+        );
+    }
+    if !before.is_outdated(path)? {
+        return Ok(settings.clone());
+    }
+    if has_switched {
+        before.report_switch(path)?;
+    }
+    Settings::again(settings.layers.given(), settings.network.clone())
+}
