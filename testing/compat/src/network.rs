@@ -213,11 +213,16 @@ fn check_queries(
     let ticket = run(by, &["ticket"])?;
     run(other, &["ping", ticket.trim()])?;
 
+    let put = |side: Side<'_>, source: String| {
+        // The release's `id-cli` has no such flag.
+        let flags = if side.name == NAME { &[][..] } else { &["--public"] };
+        run(side, &[&["put", &source], flags].concat())
+    };
     let note = format!("note of {}", by.name);
     let file = data_dir.with_extension("txt");
     let content = format!("written by the id-cli of {}\n", by.name);
     fs::write(&file, &content)?;
-    run(by, &["put", &format!("{}:{note}", file.display())])?;
+    put(by, format!("{}:{note}", file.display()))?;
     let read = run(other, &["cat", &note, "--from", ticket.trim()])?;
     ensure!(read == content, "the id-cli of another version reads {read:?}");
 
@@ -225,7 +230,7 @@ fn check_queries(
     fs::set_permissions(&file, fs::Permissions::from_mode(0o700))?;
     for (writer, reader) in [(by, other), (other, by)] {
         let name = format!("script of {} for {}", writer.name, reader.name);
-        run(writer, &["put", &format!("{}:{name}", file.display())])?;
+        put(writer, format!("{}:{name}", file.display()))?;
         let listed = run(reader, &["ls"])?;
         ensure!(listed.lines().any(|line| line.ends_with(&name)), "{name} is not in:\n{listed}");
         let copy = data_dir.with_extension("copy");

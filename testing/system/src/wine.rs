@@ -160,7 +160,7 @@ impl Wine {
 
     fn keep_a_file(&self) -> Result<()> {
         fs::write(self.dir.join("plan.txt"), "the plan")?;
-        self.ask(&["put", "plan.txt:plan"])?;
+        self.ask(&["put", "--public", "plan.txt:plan"])?;
         // Wine has the whole file system as a drive.
         let path = format!("Z:{}", self.dir.join("copy.txt").display()).replace('/', "\\");
         self.ask(&["get", &format!("plan:{path}")])?;

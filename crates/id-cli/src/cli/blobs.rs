@@ -17,14 +17,14 @@ Examples:
   id-cli put -r photos:2026/photos notes.txt   under other names, and a file beside them
 
 An interrupted put resumes where it stopped. Symbolic links and empty folders are left out, as are
-nodes' data directories and files with their keys or secrets; each is reported on stderr.
+private keys, nodes' data directories and files with their secrets; each is reported on stderr.
 To store a file whose name contains a colon, add a name: a:b.txt:b.txt";
 
 const GET_EXAMPLES: &str = "\
 Examples:
   id-cli get report.pdf                        from this machine's node, into report.pdf
   id-cli get 2026/report:/tmp/r.pdf --from idticket…
-  id-cli get report.pdf --from any             from whichever peer has it
+  id-cli get report.pdf --from any             from any peer, if all that have it agree
   id-cli get report.pdf:- | sha256sum
   id-cli get -r photos                         everything under photos/, into ./photos
   id-cli get -r 2026/photos:~/x                into x in your home folder
@@ -146,7 +146,15 @@ pub(crate) struct PutArgs {
     #[arg(long, value_name = "NODE")]
     pub(crate) to: Option<NodeArg>,
 
-    /// Also store data directories and files that contain secrets
+    /// Allow a node of a public network, where anyone can read the files
+    #[arg(long)]
+    pub(crate) public: bool,
+
+    /// Also store private keys, such as those of ssh and TLS
+    #[arg(long)]
+    pub(crate) include_private_keys: bool,
+
+    /// Also store nodes' data directories, and files with their secrets or invitations
     #[arg(long)]
     pub(crate) include_secrets: bool,
 
@@ -181,6 +189,8 @@ pub(crate) struct GetArgs {
     pub(crate) recursive: bool,
 
     /// Node to fetch from, or `any` for any peer that has it [default: this machine's node]
+    ///
+    /// `any` fails if peers have different files of that name. In a public network, it needs a hash.
     #[arg(long, value_name = "NODE|any")]
     pub(crate) from: Option<From>,
 
@@ -296,7 +306,7 @@ pub(crate) struct FindArgs {
     pub(crate) query: BlobName,
 
     /// Maximum number of names
-    #[arg(long, value_name = "N", default_value_t = 100)]
+    #[arg(long, value_name = "N", default_value_t = u32::MAX, hide_default_value = true)]
     pub(crate) limit: u32,
 
     #[command(flatten)]

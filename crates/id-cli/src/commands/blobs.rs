@@ -1,5 +1,6 @@
 //! The file store commands, and their shared helpers.
 
+mod archive;
 mod find;
 mod from_any;
 mod get;
@@ -9,6 +10,7 @@ mod many;
 mod names;
 mod node;
 mod placing;
+mod private_keys;
 mod put;
 mod rm;
 mod secrets;

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use id_node::AccessList;
-use id_proto::iroh_base::SecretKey;
+use id_proto::{Network, iroh_base::SecretKey};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -174,33 +174,109 @@ async fn remote_put_needs_write_access() {
     nodes.stop().await;
 }
 
+/// Stores `content` as `name` on the node at `index`, which may be public, and returns its hash.
+async fn put_on(nodes: &Nodes, index: usize, name: &str, content: &[u8]) -> String {
+    let (node, key) = (&nodes.nodes[index], SecretKey::from_bytes(&[7; 32]));
+    node.set_access(AccessList { writers: [key.public()].into(), ..AccessList::default() }).await;
+    let key_file = file(nodes, "key", data(&key).as_bytes());
+    restrict(&key_file);
+    let there = format!("{}@{}", node.id(), node.endpoint().bound_sockets()[0]);
+    let path = file(nodes, name, content);
+    let put = ok(nodes.id_cli(&["put", &path, "--public", "--to", &there, "--key", &key_file]));
+    let mut views = nodes.nodes[0].watch();
+    let announced = views.wait_for(|view| {
+        let mut all = view.entries.iter().map(|it| &it.announcement);
+        all.any(|it| it.node_id == node.id() && it.blob_count > 0)
+    });
+    timeout(LIMIT, announced).await.expect("the node announces its blobs").unwrap();
+    put[..64].to_owned()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn from_any_locates_provider() {
     let nodes = Nodes::keepers(3).await;
-    let keeper = &nodes.nodes[2];
-    let key = SecretKey::from_bytes(&[7; 32]);
-    let writers = AccessList { writers: [key.public()].into(), ..AccessList::default() };
-    keeper.set_access(writers).await;
-    let key_file = file(&nodes, "key", data(&key).as_bytes());
-    restrict(&key_file);
-    let there = format!("{}@{}", keeper.id(), keeper.endpoint().bound_sockets()[0]);
-    let path = file(&nodes, "a", &large());
-    ok(nodes.id_cli(&["put", &path, "--to", &there, "--key", &key_file]));
-    let mut views = nodes.nodes[0].watch();
-    let told =
-        views.wait_for(|view| view.entries.iter().any(|entry| entry.announcement.blob_count == 1));
-    timeout(LIMIT, told).await.expect("its number of blobs is told").unwrap();
+    put_on(&nodes, 2, "a", &large()).await;
     let target = format!("a:{}", nodes.home.path().join("back").display());
     let got = document(&ok(nodes.id_cli(&["get", "--json", "--from", "any", &target])));
-    assert_eq!(got["blobs"][0]["node_id"], keeper.id().to_string());
+    assert_eq!(got["blobs"][0]["node_id"], nodes.nodes[2].id().to_string());
     let nobody = nodes.id_cli(&["get", "--from", "any", "b"]);
     assert_eq!(nobody.code, Some(1), "{}", nobody.err);
     nodes.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn from_any_needs_holders_to_agree() {
+    let nodes = Nodes::keepers(3).await;
+    let old = put_on(&nodes, 1, "report", b"old").await;
+    let new = put_on(&nodes, 2, "report", b"new").await;
+    let refused = nodes.id_cli(&["cat", "report", "--from", "any"]);
+    assert_eq!((refused.code, &*refused.out), (Some(1), ""), "{}", refused.err);
+    for text in ["node 1", "node 2", &old, &new] {
+        assert!(refused.err.contains(text), "{}", refused.err);
+    }
+    assert_eq!(ok(nodes.id_cli(&["cat", &new, "--from", "any"])), "new");
+    assert_eq!(ok(nodes.id_cli(&["cat", "report", "--from", "node 1"])), "old");
+
+    put_on(&nodes, 1, "logo", b"same").await;
+    put_on(&nodes, 2, "logo", b"same").await;
+    let agreed = nodes.id_cli(&["cat", "logo", "--from", "any"]);
+    assert_eq!((agreed.code, &*agreed.out, &*agreed.err), (Some(0), "same", ""));
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn from_any_needs_a_hash_in_a_public_network() {
+    let nodes = Nodes::keepers_in(2, &Network::public()).await;
+    let hash = put_on(&nodes, 1, "setup.sh", b"true").await;
+    let refused = nodes.id_cli(&["cat", "setup.sh", "--from", "any"]);
+    assert_eq!((refused.code, &*refused.out), (Some(2), ""), "{}", refused.err);
+    assert_eq!(ok(nodes.id_cli(&["cat", &hash, "--from", "any"])), "true");
+
+    let other_hash = "ab".repeat(32);
+    put_on(&nodes, 1, &other_hash, b"named like a hash").await;
+    let missing = nodes.id_cli(&["cat", &other_hash, "--from", "any"]);
+    assert_eq!((missing.code, &*missing.out), (Some(1), ""), "{}", missing.err);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn put_to_a_network_without_a_secret_needs_public() {
+    let private = one().await;
+    let key = private.data_dir.make_operator_key().unwrap().public();
+    for network in [Network::public(), Network::open("club").unwrap()] {
+        let nodes = Nodes::keepers_in(1, &network).await;
+        let (node, path) = (&nodes.nodes[0], file(&nodes, "taxes", b"income"));
+        let own = nodes.data_dir.make_operator_key().unwrap().public();
+        node.set_access(AccessList { writers: [key, own].into(), ..AccessList::default() }).await;
+        let there = format!("{}@{}", node.id(), node.endpoint().bound_sockets()[0]);
+        for ended in
+            [nodes.id_cli(&["put", &path]), private.id_cli(&["put", &path, "--to", &there])]
+        {
+            assert!(ended.code == Some(2) && ended.err.contains("--public"), "{}", ended.err);
+        }
+        assert_eq!(ok(nodes.id_cli(&["ls"])), "");
+        ok(nodes.id_cli(&["put", "--public", &path]));
+        assert_eq!(ok(nodes.id_cli(&["cat", "taxes"])), "income");
+        nodes.stop().await;
+    }
+    private.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn find_has_no_default_limit() {
+    let nodes = one().await;
+    let folder = nodes.home.path().join("invoices");
+    fs::create_dir(&folder).unwrap();
+    (0..150).for_each(|n| fs::write(folder.join(n.to_string()), "").unwrap());
+    ok(nodes.id_cli(&["put", "-r", folder.to_str().unwrap()]));
+    assert_eq!(ok(nodes.id_cli(&["find", "voice"])).lines().count(), 150);
+    assert_eq!(ok(nodes.id_cli(&["find", "voice", "--limit", "1"])).lines().count(), 1);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn disabled_store_is_reported() {
-    let nodes = Nodes::start(1, &id_proto::Network::public()).await;
+    let nodes = Nodes::start(1, &Network::public()).await;
     let refused = nodes.id_cli(&["ls", "--timeout", "5"]);
     assert_eq!(refused.code, Some(1), "{}", refused.err);
     assert!(refused.err.contains("doesn't store files"), "{}", refused.err);

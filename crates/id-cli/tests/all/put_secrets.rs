@@ -2,12 +2,13 @@
 
 use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
-use id_node::{BlobStore, NodeConfig, data_dir::DataDir};
+use id_node::data_dir::DataDir;
 use id_proto::{Network, Ticket};
 use serde_json::json;
 
 use crate::{
     blobs::{document, names, ok, one},
+    file_modes::write,
     nodes::Nodes,
     support::{self, Ended, id_cli},
 };
@@ -117,23 +118,39 @@ async fn secret_files_are_skipped_however_they_are_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_public_networks_cause_a_warning() {
-    let office = Network::derive("office", "of-office").unwrap();
-    let config =
-        || NodeConfig { blobs: Some(BlobStore::Memory), ..NodeConfig::new(office.clone()) };
-    let (private, public) = (Nodes::start_as(1, config).await, one().await);
-    private.with_operator_key().await;
-    fs::write(work(&private).join("secret"), "of-office\n").unwrap();
-    work(&public);
-
-    let ended = put(&private, "-r . --topic office --topic-secret-file secret", &[]);
+async fn secret_of_the_arguments_is_skipped() {
+    let nodes = Nodes::keepers_in(1, &Network::derive("office", "of-office").unwrap()).await;
+    nodes.with_operator_key().await;
+    fs::write(work(&nodes).join("secret"), "of-office\n").unwrap();
+    let ended = put(&nodes, "-r . --topic office --topic-secret-file secret", &[]);
     assert!(ended.err.contains("./secret: it contains a network's secret"), "{}", ended.err);
-    assert!(!ended.err.contains("public"), "{}", ended.err);
     assert_eq!(names(&document(&ok(ended))), ["notes"]);
+    nodes.stop().await;
+}
 
-    let ended = put(&public, "notes --progress none", &[]);
-    assert!(ended.err.starts_with("warning: the node is in a public network"), "{}", ended.err);
-    ok(ended);
-    private.stop().await;
-    public.stop().await;
+#[tokio::test(flavor = "multi_thread")]
+async fn each_option_lifts_only_its_own_guard() {
+    let nodes = one().await;
+    let work = work(&nodes);
+    // The modes mislead, as under an unusual umask.
+    write(&nodes, "work/.ssh/id_ed25519", "a key", 0o644);
+    write(&nodes, "work/notes", "text", 0o600);
+    let mut archive = tar::Builder::new(fs::File::create(work.join("node.tar")).unwrap());
+    archive.append_dir_all("id-node", work.join("birch")).unwrap();
+    archive.finish().unwrap();
+
+    let ended = put(&nodes, "-r .", &[]);
+    for text in ["id_ed25519: a private key", "--include-private-keys", "node.tar: it contains"] {
+        assert!(ended.err.contains(text), "{}", ended.err);
+    }
+    assert_eq!(names(&document(&ok(ended))), ["notes"]);
+    let named = put(&nodes, ".ssh/id_ed25519", &[]);
+    assert_eq!((named.code, &*stored(&nodes)), (Some(1), "notes"), "{}", named.err);
+
+    let with_keys = document(&ok(put(&nodes, "-r --include-private-keys .", &[])));
+    assert_eq!(names(&with_keys), [".ssh/id_ed25519", "notes"]);
+    let with_secrets = document(&ok(put(&nodes, "-r --include-secrets .", &[])));
+    let has = |name| names(&with_secrets).contains(&name);
+    assert_eq!(["birch/identity", "node.tar", ".ssh/id_ed25519"].map(has), [true, true, false]);
+    nodes.stop().await;
 }

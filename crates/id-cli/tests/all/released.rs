@@ -298,7 +298,7 @@ pub(crate) fn lost(then: &Value, now: &Value, at: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn released_json_fields_are_kept() {
-    let nodes = Nodes::keepers(3).await;
+    let nodes = Nodes::keepers_in(3, &id_proto::Network::public()).await;
     let peer = nodes.nodes[1].id().to_string();
     let released = Path::new(RELEASES[0].dir).join("peers.json").to_str().unwrap().to_owned();
     let renamed = nodes.home.path().join("renamed.json");

@@ -93,7 +93,7 @@ impl PowerCut<'_> {
     }
 
     fn put(&self, data: &Path, files: &[PathBuf]) -> Result<()> {
-        stdout_of(self.cli(data, "put").args(files)).map(drop)
+        stdout_of(self.cli(data, "put").arg("--public").args(files)).map(drop)
     }
 
     fn is_there(&self, data: &Path, file: &Path) -> Result<()> {

@@ -79,13 +79,12 @@ impl BlobNode {
 
     /// Returns whether the node's network has no secret. `ours` may be another network if the node
     /// was named by its address.
-    pub(super) async fn is_public(&self, ours: &Network) -> bool {
-        match self.session().whoami().await.ok().and_then(|whoami| whoami.about) {
-            Some(about) if about.network_tag != ours.tag() => {
-                about.network_tag == Network::public().tag()
-            }
-            _ => !ours.is_private(),
-        }
+    pub(super) async fn is_public(&self, ours: &Network) -> Result<bool, CliError> {
+        let whoami = self.session().whoami().await;
+        let whoami = whoami.map_err(|error| self.refused("querying the network", &error))?;
+        // A private node describes itself only to a caller that has proved its secret.
+        let has_proved = |tag| ours.is_private() && ours.tags().contains(&tag);
+        Ok(whoami.about.is_some_and(|about| !has_proved(about.network_tag)))
     }
 
     pub(super) fn session(&self) -> Session {

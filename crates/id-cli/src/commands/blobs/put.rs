@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs::File,
     io,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result};
@@ -17,6 +17,7 @@ use super::{
     BlobNode,
     many::{in_order, some_of, warn_left_out},
     print,
+    private_keys::is_private_key,
     secrets::{Secrets, enclosing_data_dir},
     walk::Found,
 };
@@ -38,16 +39,16 @@ const AT_ONCE: usize = 32;
 /// commit; the second upload then succeeds, or reports that fault.
 const MAX_UPLOADS: usize = 2;
 
-const PUBLIC_WARNING: &str = "the node is in a public network: anyone can list and read its files, \
-                              unless it has an allow list";
-
 /// Puts files, stopping at the first failure.
 pub(crate) async fn run(args: PutArgs, ctx: &CommandContext) -> Result<Exit> {
     let settings = PutSettings::new(&args, &ctx.local())?;
     let (files, n_withheld) = files(&settings, &args, ctx)?;
     let node = BlobNode::reach(&settings.ask, ctx).await?;
-    if !files.is_empty() && node.is_public(&settings.ask.network).await {
-        stderr::warning(PUBLIC_WARNING);
+    if !args.public && node.is_public(&settings.ask.network).await? {
+        let message = "nothing was put: the node is in a public network, where anyone can list and \
+                       read its files";
+        let hint = "--public publishes them; `id-node init NAME` starts a private network";
+        return Err(CliError::usage(message).with_hint(hint).into());
     }
     let has_modes = node.stores_modes().await?;
     if !has_modes {
@@ -124,12 +125,12 @@ fn files(
             false
         });
     }
-    // Each is listed, however many there are, because the user may want some of them stored.
-    for (path, reason) in &withheld {
-        stderr::warning(&format!("left out {}: {reason}", path.display()));
-    }
-    if !withheld.is_empty() {
-        stderr::hint("--include-secrets stores them too, readable by every member of the network");
+    report_withheld(&withheld, "--include-secrets");
+    if !args.include_private_keys {
+        let keys = found.files.extract_if(.., |file| is_private_key(&file.path));
+        let keys: Vec<_> = keys.map(|file| (file.path, "a private key".to_owned())).collect();
+        report_withheld(&keys, "--include-private-keys");
+        withheld.extend(keys);
     }
     if !found.faults.is_empty() {
         let message = format!("nothing was put: {}", some_of(&found.faults, ctx));
@@ -142,6 +143,16 @@ fn files(
     warn_left_out(&found.left_out, ctx);
     let named: BTreeSet<_> = settings.sources.iter().map(PutSource::path).collect();
     Ok((found.files, withheld.iter().filter(|(path, _)| named.contains(path.as_path())).count()))
+}
+
+/// Lists all withheld paths, however many there are, because the user may want some of them stored.
+fn report_withheld(withheld: &[(PathBuf, String)], option: &str) {
+    for (path, reason) in withheld {
+        stderr::warning(&format!("left out {}: {reason}", path.display()));
+    }
+    if !withheld.is_empty() {
+        stderr::hint(&format!("{option} stores them too, readable by every member of the network"));
+    }
 }
 
 fn readable(path: &Path) -> Result<()> {

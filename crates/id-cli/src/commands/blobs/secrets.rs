@@ -17,6 +17,7 @@ use id_node::{
 };
 use serde_json::Value;
 
+use super::archive::has_data_dir;
 use crate::{cli::StoreArgs, settings::variable};
 
 /// Largest file that is inspected. Origin: the largest file that a node reads secrets from.
@@ -26,7 +27,7 @@ const MAX_LEN: u64 = MAX_CONFIG_LEN as u64;
 const MIN_SEARCHED_LEN: usize = 16;
 
 /// The key files of a data directory. Every release writes `identity`.
-const KEY_FILES: [&str; 3] = ["identity", "operator-key", "cli-key"];
+pub(super) const KEY_FILES: [&str; 3] = ["identity", "operator-key", "cli-key"];
 /// The settings whose value is a secret: a configuration key, then variables.
 const SECRET_SETTINGS: [&str; 4] =
     ["topic-secret", "ID_NODE_TOPIC_SECRET", "ID_CLI_TOPIC_SECRET", "ID_RELAY_TOKEN"];
@@ -115,6 +116,9 @@ impl Secrets {
 
     /// Returns a description of the secret that `file` contains, if any.
     pub(super) fn find_in(&self, file: &Path) -> Option<&'static str> {
+        if has_data_dir(file) {
+            return Some("a node's data directory");
+        }
         let text = read(file)?;
         let is_in_text = |secret: &str| match secret.len() {
             ..MIN_SEARCHED_LEN => text.trim() == secret,
@@ -129,10 +133,15 @@ impl Secrets {
 
 /// Returns whether `dir` is the data directory of any node, running or not.
 pub(super) fn is_data_dir(dir: &Path) -> bool {
-    let is_key = |text: &str| text.len() == 64 && text.bytes().all(|it| it.is_ascii_hexdigit());
     // Beside `lock`, a damaged or unreadable key counts too.
     let mut keys = KEY_FILES.iter().map(|name| dir.join(name)).filter(|file| file.is_file());
-    keys.any(|file| dir.join("lock").is_file() || read(&file).is_some_and(|it| is_key(it.trim())))
+    keys.any(|file| dir.join("lock").is_file() || read(&file).is_some_and(|it| is_key(&it)))
+}
+
+/// Returns whether `text` is the content of a node's key file.
+pub(super) fn is_key(text: &str) -> bool {
+    let text = text.trim();
+    text.len() == 64 && text.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
 /// Returns the data directory that is `path` or contains it, after resolving symbolic links.
@@ -142,7 +151,7 @@ pub(super) fn enclosing_data_dir(path: &Path) -> Option<PathBuf> {
 }
 
 /// Reads a small regular file. Pipes are left alone, since reading would drain them.
-fn read(file: &Path) -> Option<String> {
+pub(super) fn read(file: &Path) -> Option<String> {
     fs::metadata(file).ok().filter(|it| it.is_file() && it.len() <= MAX_LEN)?;
     let bytes = fs::read(file).ok()?;
     Some(text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))

@@ -31,10 +31,18 @@ impl Nodes {
         Self::start_as(n_nodes, || NodeConfig::new(network.clone())).await
     }
 
-    /// Starts nodes with an in-memory file store.
+    /// Starts nodes of a private network with an in-memory file store.
     pub(crate) async fn keepers(n_nodes: usize) -> Self {
+        let network = Network::derive("archive", "correct-horse-battery").unwrap();
+        let nodes = Self::keepers_in(n_nodes, &network).await;
+        nodes.data_dir.save_network(&network).unwrap();
+        nodes
+    }
+
+    /// Starts nodes of `network` with an in-memory file store.
+    pub(crate) async fn keepers_in(n_nodes: usize, network: &Network) -> Self {
         let config =
-            || NodeConfig { blobs: Some(BlobStore::Memory), ..NodeConfig::new(Network::public()) };
+            || NodeConfig { blobs: Some(BlobStore::Memory), ..NodeConfig::new(network.clone()) };
         Self::start_as(n_nodes, config).await
     }
 
