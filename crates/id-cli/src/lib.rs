@@ -22,6 +22,7 @@ mod output;
 mod progress;
 mod relays;
 mod resolve;
+mod secret_output;
 mod settings;
 mod shown;
 mod source;

@@ -29,7 +29,7 @@ use crate::{
     cli::{Command, Invocation, ServiceCommand},
     context::CommandContext,
     exit::{CliError, Exit},
-    resolve, stderr,
+    resolve, secret_output, stderr,
 };
 
 /// Runs a subcommand.
@@ -65,6 +65,7 @@ async fn once(command: Command, is_verbose: bool) -> Result<Exit> {
 
 /// Performs a command.
 async fn perform(mut command: Command, ctx: &CommandContext) -> Result<Exit> {
+    secret_output::protect(&command)?;
     if let Command::Doctor(args) = &command {
         doctor::find_local(args, ctx)?;
     }

@@ -99,6 +99,29 @@ fn on_loopback() -> EndpointOptions {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn file_that_receives_a_secret_becomes_private() {
+    use std::{fs::Permissions, os::unix::fs::PermissionsExt};
+
+    let cellar = Cellar::start().await;
+    for (line, mode) in [
+        ("invite", 0o600),
+        ("ticket --with-secret", 0o600),
+        ("secret show", 0o600),
+        ("ticket", 0o644),
+    ] {
+        let file = File::create(cellar.home.path().join(line)).unwrap();
+        file.set_permissions(Permissions::from_mode(0o644)).unwrap();
+        let mut command = cellar.command(line);
+        command.stdout(file.try_clone().unwrap());
+        let ended = run(command);
+        assert_eq!(ended.code, Some(0), "{line}: {}", ended.err);
+        let written = file.metadata().unwrap();
+        assert_ne!(written.len(), 0, "{line}");
+        assert_eq!(written.permissions().mode() & 0o777, mode, "{line}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn fifty_parallel_invitations_and_listings_succeed() {
     let cellar = Cellar::start().await;
     let lines = (0..50).flat_map(|n| [format!("invite --name host{n}"), "members".to_owned()]);
