@@ -59,8 +59,9 @@ pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> 
     let more = "-v adds discovery channels, introducers and counters";
     print(&document, &(&settings.network).into(), (args.json, ctx.is_verbose), more)?;
     if let Err(error) = &answers.status {
-        stderr::warning(&format!("the node didn't report its status: {error}"));
+        stderr::failure(&format!("the node didn't report its status: {error}"));
         hint(error.kind.as_str()).into_iter().for_each(stderr::hint);
+        return Ok(Exit::NoSource);
     }
     if let Some(Err(error)) = &answers.introducers {
         stderr::warning(&format!("the node didn't report its introducers: {error}"));
@@ -94,7 +95,7 @@ fn print(
     Ok(())
 }
 
-/// Queries a node. Only `whoami` must succeed, since non-members are refused the rest.
+/// Queries a node. Only a failed `whoami` is an error, since a non-member still gets that response.
 async fn ask(client: Client, node: EndpointAddr, wants_names: bool) -> Result<Answers, AskError> {
     let session = client.connect(node.clone()).await?;
     let mut whoami = session.whoami().await?;

@@ -321,7 +321,7 @@ async fn private_network_answers_members_only() {
     assert!(stranger.err.contains("hint: its network is private"), "{}", stranger.err);
 
     let about = nodes.id_cli(&["status", &node]);
-    assert_eq!(about.code, Some(0), "{}", about.err);
+    assert!(about.code == Some(5) && about.err.contains("not_member"), "{}", about.err);
     assert!(about.out.contains("node id: ") && !about.out.contains("node 0"), "{}", about.out);
 
     let member = ["--topic", "office", "--topic-secret", "hunter2"];
