@@ -23,6 +23,12 @@ impl Extras {
         self.direct_ips.insert(node_id, ip);
     }
 
+    /// Discards the addresses of all other machines. They may stem from an earlier connection to a
+    /// peer that has died since.
+    pub fn clear_remote_direct_ips(&mut self) {
+        self.direct_ips.retain(|node_id, _| self.own.as_ref() == Some(node_id));
+    }
+
     /// Records the first of the addresses at which the peer has `proved` its key that needs no
     /// probe: one in the `subnets` of the start node that the peer announces first, or as the only
     /// one of its family. A router's address follows the inner one or a relay, and is never alone.

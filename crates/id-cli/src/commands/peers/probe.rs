@@ -40,6 +40,7 @@ impl Search<'_> {
         if settings.is_local {
             policy = seeds.iter().take(1).fold(policy, AddressPolicy::open);
         }
+        extras.clear_remote_direct_ips();
         let is_selected = |peer: &&Peer| settings.output.only.is_of(peer, extras);
         let peers: Vec<_> = document.peers.iter().filter(is_selected).collect();
         let probes = stream::iter(peers.iter().copied()).map(async |peer| {
