@@ -25,6 +25,10 @@ pub(crate) const MARK: char = '@';
 /// Minimum length of an id prefix. Origin: git has the same minimum for abbreviated hashes.
 const MIN_DIGITS: usize = 4;
 
+/// Length from which an id prefix takes precedence over an equal name. Origin: one id in four
+/// billion starts so by chance, so the name imitates the id.
+const LONG_PREFIX_DIGITS: usize = 8;
+
 /// Maximum number of indexed nodes. Origin: a full table has 65,536 peers, plus the node itself.
 pub(crate) const MAX_KNOWN: usize = 1 + 65_536;
 
@@ -183,8 +187,13 @@ impl Known {
     /// Returns the node with this id, id prefix or name, or an error if
     /// several match.
     pub(crate) fn find(&self, called: &str, purpose: Purpose) -> Option<Result<PeerRef, CliError>> {
-        let is_it = |(id, node): &(&String, &Node)| is_called(id, node.name.as_deref(), called);
-        let all: Vec<_> = self.nodes.iter().filter(is_it).collect();
+        let how = |(id, node): &(&String, &Node)| Match::of(id, node.name.as_deref(), called);
+        let mut all: Vec<_> = self.nodes.iter().filter(|it| how(it).is_some()).collect();
+        let strongest = all.iter().map(how).min()?;
+        if purpose == Purpose::Authorize && all.iter().any(|it| how(it) != strongest) {
+            return Some(Err(ambiguous(called, &all)));
+        }
+        all.retain(|it| how(it) == strongest);
         let rank = |node: &Node| match (purpose, node.presence) {
             (_, Presence::Former) => 2,
             (Purpose::Query | Purpose::Diagnose, Presence::Gone)
@@ -261,9 +270,38 @@ impl Known {
     }
 }
 
+/// The way in which a word denotes a node, in order of precedence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Match {
+    LongPrefix,
+    Name,
+    /// A prefix of the id that may equal another node's name by chance, such as `db01`.
+    ShortPrefix,
+}
+
+impl Match {
+    /// Returns how `called` denotes the node. A whole id never matches a name, which any node can
+    /// choose.
+    pub(crate) fn of(id: &str, name: Option<&str>, called: &str) -> Option<Self> {
+        let is_prefix = called.len() >= MIN_DIGITS && id.starts_with(&called.to_lowercase());
+        if is_prefix && called.len() >= LONG_PREFIX_DIGITS {
+            Some(Self::LongPrefix)
+        } else if name == Some(called) && !is_id(called) {
+            Some(Self::Name)
+        } else {
+            is_prefix.then_some(Self::ShortPrefix)
+        }
+    }
+}
+
 /// Returns whether `called` is the node's name or a prefix of its id.
 pub(crate) fn is_called(id: &str, name: Option<&str>, called: &str) -> bool {
-    name == Some(called) || (called.len() >= MIN_DIGITS && id.starts_with(&called.to_lowercase()))
+    Match::of(id, name, called).is_some()
+}
+
+/// Returns whether `text` has the form of a whole node id.
+pub(crate) fn is_id(text: &str) -> bool {
+    text.len() == 2 * PublicKey::LENGTH && text.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
 impl Node {
@@ -386,6 +424,22 @@ mod tests {
                 .contains("several nodes")
         );
         assert!(twins.find("nobody", Purpose::Query).is_none());
+    }
+
+    #[test]
+    fn name_precedes_only_a_short_prefix() {
+        let [live, gone] = [1, 2].map(|seed| samples::announcement(seed, None));
+        let (live_id, gone_id) = (live.node_id.to_string(), gone.node_id.to_string());
+        let find = |name: &str, purpose| {
+            let gone = vec![samples::announcement(2, Some(name))];
+            let node = live.node_id.into();
+            let known = Known::of_node(&Network::public(), &node, vec![live.clone()], gone);
+            known.find(name, purpose).unwrap().map(|it| it.addrs()[0].id.to_string())
+        };
+        assert_eq!(find(&live_id[..4], Purpose::Query).unwrap(), gone_id);
+        assert_eq!(find(&live_id[..10], Purpose::Forget).unwrap(), live_id);
+        assert!(find(&live_id[..4], Purpose::Authorize).is_err());
+        assert_eq!(Match::of(&gone_id, Some(&live_id), &live_id), None);
     }
 
     #[test]

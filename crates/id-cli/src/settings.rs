@@ -8,6 +8,7 @@ mod colon;
 #[cfg(feature = "blobs")]
 mod folders;
 mod handover;
+mod public;
 #[cfg(feature = "blobs")]
 mod tilde;
 mod watch;
@@ -177,6 +178,9 @@ impl PeersSettings {
             wanted == Wanted::Either && (needs_node || crawls && !args.crawl.bootstrap.is_empty());
         let wanted = if is_rpc { Wanted::Rpc } else { wanted };
         let shows_edges = shows_edges(format, args.edges)?;
+        if !network.is_private() {
+            public::check(&args, &output, &network, local)?;
+        }
         let source = Source::choose(wanted, node.as_deref(), more, local, &network)?;
         let NetworkArgs { topic, data_dir, .. } = &args.network;
         let is_chosen = topic.is_some() || data_dir.is_some() || args.bootstrap_dns.is_some();

@@ -78,7 +78,8 @@ pub(crate) struct PeersArgs {
 
     /// Exit with 3 unless all of these peers are up
     ///
-    /// With the table and no --depth, the node's own view decides, and no peer is dialled.
+    /// With the table and no --depth, the node's own view decides, and no peer is dialled. In a
+    /// public network, give whole ids.
     #[arg(long, value_name = "NAME|ID,…", value_delimiter = ',')]
     pub(crate) expect: Vec<String>,
 

@@ -1,6 +1,6 @@
 //! What a script or a monitoring agent gets from `peers`, also as a user without the secret.
 
-use std::fs;
+use std::{collections::BTreeSet, fs};
 
 use id_node::{
     AnnounceAddrs, NodeConfig,
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::{net::TcpListener, time::timeout};
 
 use crate::{
-    nodes::{LIMIT, Nodes},
+    nodes::{LIMIT, Nodes, spawn},
     support::{self, Ended, id_cli},
 };
 
@@ -132,9 +132,9 @@ async fn healthy_run_is_silent_unless_progress_is_requested() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expect_dials_nobody_and_blames_no_peer_beyond_the_limit() {
-    let config =
-        || NodeConfig { announce_addrs: AnnounceAddrs::None, ..NodeConfig::new(Network::public()) };
+    let config = || NodeConfig { announce_addrs: AnnounceAddrs::None, ..NodeConfig::new(office()) };
     let nodes = Nodes::start_as(4, config).await;
+    nodes.data_dir.save_network(&office()).unwrap();
     let all = "node 0,node 1,node 2,node 3";
     let dialled = |args: &[&str]| {
         let mut command =
@@ -153,6 +153,76 @@ async fn expect_dials_nobody_and_blames_no_peer_beyond_the_limit() {
         limited.err
     );
     assert_eq!(nodes.id_cli(&["peers", "--expect", "node 9"]).code, Some(3));
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expect_needs_whole_ids_in_a_public_network() {
+    let nodes = Nodes::start(2, &Network::public()).await;
+    let (id, absent) = (nodes.nodes[1].id().to_string(), "ab".repeat(32));
+    nodes.nodes[0].set_name(Some(absent.clone())).await.unwrap();
+    for (expected, code) in [("node 1", 2), (&id[..10], 2), (&id, 0), (&absent, 3)] {
+        let ended = nodes.id_cli(&["peers", "--expect", expected]);
+        assert_eq!(ended.code, Some(code), "{expected}: {}", ended.err);
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn filters_without_a_node_need_a_named_network() {
+    let nodes = Nodes::start(1, &Network::public()).await;
+    let (node, home) = (&nodes.nodes[0], tempfile::tempdir().unwrap());
+    let (id, ticket) = (node.id().to_string(), node.ticket().to_string());
+    let addr = format!("{id}@{}", node.endpoint().bound_sockets()[0]);
+    // With --rpc, a regression cannot make the test listen in the public network.
+    let peers = |args: &[&str]| {
+        support::run(id_cli(home.path(), [&["peers", "--rpc", "--no-relay"], args].concat()))
+    };
+    for filter in [["--expect", &id], ["--tag", "role=db"]] {
+        let refused = peers(&[&filter[..], &["--bootstrap", &addr]].concat());
+        assert_eq!((refused.code, &*refused.out), (Some(5), ""), "{}", refused.err);
+        assert!(refused.err.contains("needs a network"), "{}", refused.err);
+        for named in [
+            &["--bootstrap", &addr, "--topic", id_proto::DEFAULT_TOPIC][..],
+            &["--bootstrap", &ticket],
+            &[&addr],
+        ] {
+            let ended = peers(&[&filter[..], named].concat());
+            assert_eq!(ended.code, Some(0), "{filter:?} {named:?}: {}", ended.err);
+        }
+    }
+    assert_eq!(peers(&["--bootstrap", &addr]).code, Some(0));
+    let empty = peers(&["--bootstrap", ""]);
+    assert!(empty.code == Some(2) && empty.err.contains("names no peer"), "{}", empty.err);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn probe_gives_a_frozen_peer_no_direct_ip() {
+    let nodes = Nodes::start(2, &office()).await;
+    nodes.data_dir.save_network(&office()).unwrap();
+    // The third node has a thread of its own, so that it can stop without closing its connections.
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let runtime = builder.worker_threads(1).enable_all().build().unwrap();
+    let bootstrap = vec![nodes.nodes[0].endpoint().addr()];
+    let config = NodeConfig { bootstrap, ..NodeConfig::new(office()) };
+    let third = runtime.spawn(spawn(config)).await.unwrap();
+    let mut view = nodes.nodes[0].watch();
+    timeout(LIMIT, view.wait_for(|it| it.entries.len() == 2)).await.unwrap().unwrap();
+    let reached = || -> BTreeSet<_> {
+        let document = nodes.json(&["--depth", "0", "--probe"]);
+        let peers = document["peers"].as_array().unwrap().iter();
+        let peers = peers.filter(|it| it["direct_ip"] == "127.0.0.1");
+        peers.map(|it| it["node_id"].as_str().unwrap().to_owned()).collect()
+    };
+    let before = reached();
+    let (thaw, frozen) = std::sync::mpsc::channel::<()>();
+    runtime.spawn(async move { frozen.recv() });
+    let after = reached();
+    drop(thaw);
+    runtime.spawn(third.shutdown()).await.unwrap();
+    runtime.shutdown_background();
+    assert_eq!((before.len(), after), (3, nodes.ids()));
     nodes.stop().await;
 }
 

@@ -11,7 +11,7 @@ use crate::{
     commands::{hint, loopback_hint, node_state::incomplete},
     exit::Exit,
     filter::PeerFilter,
-    known::{is_called, namesake},
+    known::{Match, namesake},
     output::{Format, short_duration, short_id},
     settings::{OutputSettings, PeersSettings},
     stderr,
@@ -158,20 +158,27 @@ fn namesakes(outcome: &Outcome, wanted: Wanted<'_>) -> Vec<String> {
     up.filter_map(earlier).collect()
 }
 
-/// Returns whether an expected peer may be unknown only because the list ends at `--max-peers`.
-fn may_be_left_out(called: &str, Outcome { document, extras, stopped_by, .. }: &Outcome) -> bool {
+/// Returns the strongest way in which `called` denotes a present or gone peer.
+fn best_match(called: &str, Outcome { document, extras, .. }: &Outcome) -> Option<Match> {
     let present = document.peers.iter().map(|peer| (&peer.node_id, &peer.name));
     let gone = extras.absence.iter().flat_map(|it| &it.gone).map(|it| (&it.node_id, &it.name));
-    *stopped_by == Some(StopReason::MaxPeers)
-        && !present.chain(gone).any(|(id, name)| is_called(id, name.as_deref(), called))
+    present.chain(gone).filter_map(|(id, name)| Match::of(id, name.as_deref(), called)).min()
+}
+
+/// Returns whether an expected peer may be unknown only because the list ends at `--max-peers`.
+fn may_be_left_out(called: &str, outcome: &Outcome) -> bool {
+    outcome.stopped_by == Some(StopReason::MaxPeers) && best_match(called, outcome).is_none()
 }
 
 /// Describes an expected peer that isn't up.
-fn missing(called: &str, Outcome { document, extras, .. }: &Outcome) -> Option<String> {
+fn missing(called: &str, outcome: &Outcome) -> Option<String> {
     if called.is_empty() {
         return Some("--expect names no peer".to_owned());
     }
-    let is_it = |name: &Option<String>, id: &str| is_called(id, name.as_deref(), called);
+    let (Outcome { document, extras, .. }, best) = (outcome, best_match(called, outcome));
+    let is_it = |name: &Option<String>, id: &str| {
+        best.is_some() && Match::of(id, name.as_deref(), called) == best
+    };
     let mut listed =
         document.peers.iter().filter(|peer| is_it(&peer.name, &peer.node_id)).peekable();
     let first = listed.peek().copied();
@@ -431,6 +438,22 @@ mod tests {
         let gone = &outcome.extras.absence.as_ref().unwrap().gone[0].node_id[..8];
         assert_eq!(missed(gone), format!("`{gone}` is missing: lost 1h00m ago"));
         assert_eq!(missed("attic"), "`attic` is missing: unknown peer");
+    }
+
+    #[test]
+    fn expected_name_is_not_met_by_an_id_prefix() {
+        let (document, mut extras) = (samples::partial(), samples::extras());
+        let ash = document.peers.iter().find(|it| it.name.as_deref() == Some("ash")).unwrap();
+        let prefix = ash.node_id[..4].to_owned();
+        let mut outcome =
+            Outcome { document, extras: extras.clone(), ..outcome(None, Reached::SomeNode) };
+        assert_eq!(missing(&prefix, &outcome), None);
+        extras.absence.as_mut().unwrap().gone[0].name = Some(prefix.clone());
+        outcome.extras = extras;
+        assert_eq!(
+            missing(&prefix, &outcome).unwrap(),
+            format!("`{prefix}` is missing: lost 1h00m ago")
+        );
     }
 
     #[test]
