@@ -15,7 +15,7 @@
 #
 # Fails unless this machine's node runs. To list another node's peers, set ID_CLI_LOCAL=false.
 #
-# For private networks: on the public one, any peer can claim any name. Needs jq.
+# Fails in a public network, where any peer can claim any name. Needs jq.
 set -eu
 export ID_CLI_LOCAL="${ID_CLI_LOCAL:-true}"
 ids=false file=
@@ -32,7 +32,8 @@ peers=$(id-cli peers --json --probe --progress none "$@")
 
 lines=$(printf '%s\n' "$peers" | jq -r --argjson ids "$ids" '
   def is_host_name: test("\\A[A-Za-z0-9_-]{1,63}(\\.[A-Za-z0-9_-]{1,63})*\\z");
-  .peers | map(select(.verified and .name)) | group_by(.name | ascii_downcase)[] | length as $count | .[]
+  if .network.private == false then "error: names prove nothing in a public network\n" | halt_error(2) else . end
+  | .peers | map(select(.verified and .name)) | group_by(.name | ascii_downcase)[] | length as $count | .[]
   | def skip($why): "! skipped \(.node_id[:10]) \(.name | gsub("[^ -~]"; "?") | tojson): \($why)";
     if .name | is_host_name | not then skip("not a valid host name")
     elif $count > 1 then skip("duplicate name")

@@ -31,7 +31,7 @@ pub fn check(scripts: &Path, programs: &Path) -> Result<()> {
     examples.library(&swarm).context("the library's examples")?;
     examples.embedded(&swarm).context("the example of an embedded node")?;
     check_python(scripts, programs).context("examples/python")?;
-    examples.reach_by_name(&swarm).context("examples/script")?;
+    examples.reach_by_name().context("examples/script")?;
     check_yaml(&scripts.join("service"))?;
     examples.script(&mut swarm).context("examples/script")?;
     swarm.stop()
@@ -116,7 +116,14 @@ impl Readers<'_> {
     }
 
     /// Peers by their names, for the machine and for ssh; and one that is missed.
-    fn reach_by_name(&self, swarm: &Swarm) -> Result<()> {
+    fn reach_by_name(&self) -> Result<()> {
+        let flags = ["--no-mdns", "--topic", "orchard", "--topic-secret", "correct horse battery"];
+        let mut swarm = Swarm::with_flags(&self.programs.join("id-node"), &flags)?;
+        for name in ["ash", "birch"] {
+            swarm.start(name)?;
+        }
+        tables::await_logs(&mut swarm, Instant::now() + LIMIT)?
+            .context("the nodes never knew each other")?;
         let data_dir = swarm.dir().join("ash");
         let mut cli = Command::new(self.programs.join("id-cli"));
         forget_settings(&mut cli);
@@ -135,7 +142,7 @@ impl Readers<'_> {
                 "{script} doesn't print `{line}`:\n{shown}"
             );
         }
-        Ok(())
+        swarm.stop()
     }
 
     /// Somebody goes, and the command is run.

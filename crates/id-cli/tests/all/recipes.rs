@@ -163,6 +163,23 @@ fn partial_listing_fails_both_scripts() {
 
 #[test]
 #[ignore = "needs jq"]
+fn public_network_fails_both_scripts() {
+    for (is_private, code) in [(false, 2), (true, 0)] {
+        let mut document = named(&["db"]);
+        document["network"] = json!({"private": is_private});
+        for script in ["sh hosts.sh", "sh ssh-config.sh"] {
+            let ended = Shell::listing(&document, 0).run(script);
+            assert_eq!(
+                (ended.code, ended.out.contains("db.id")),
+                (Some(code), is_private),
+                "{script}"
+            );
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs jq"]
 fn ssh_config_has_the_same_hosts() {
     let shell = Shell::listing(&named(&["db.lan", "web", "WEB", "*"]), 0);
     let alias = "ab".repeat(16);
