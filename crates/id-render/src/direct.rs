@@ -4,7 +4,7 @@
 //! inner address may be that of another machine here. Neither serves a TCP client.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     net::{IpAddr, SocketAddr},
 };
 
@@ -23,10 +23,9 @@ impl Extras {
         self.direct_ips.insert(node_id, ip);
     }
 
-    /// Discards the addresses of all other machines. They may stem from an earlier connection to a
-    /// peer that has died since.
-    pub fn clear_remote_direct_ips(&mut self) {
-        self.direct_ips.retain(|node_id, _| self.own.as_ref() == Some(node_id));
+    /// Removes all addresses, and returns them by node id.
+    pub fn take_direct_ips(&mut self) -> BTreeMap<String, IpAddr> {
+        std::mem::take(&mut self.direct_ips)
     }
 
     /// Records the first of the addresses at which the peer has `proved` its key that needs no

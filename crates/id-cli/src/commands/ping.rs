@@ -29,7 +29,7 @@ use crate::{
 
 /// Delay before retrying a ping that the node's rate limit has refused. Origin: the node allows
 /// five pings a second.
-const BUSY_DELAY: Duration = Duration::from_millis(200);
+pub(super) const BUSY_DELAY: Duration = Duration::from_millis(200);
 /// Timeout for dialling this machine's node. Origin: QUIC retransmits after one second, so this
 /// allows for one lost packet.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);

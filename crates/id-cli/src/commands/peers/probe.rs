@@ -8,16 +8,16 @@ use std::{
 
 use futures::{StreamExt, stream};
 use id_client::{
-    AddressPolicy, StopReason,
+    AddressPolicy, FailKind, Session, StopReason,
     id_proto::iroh_base::{EndpointAddr, PublicKey},
     iroh::Endpoint,
 };
 use id_node::probe::{PROBE_TIMEOUT, may_probe, responds_at};
-use id_render::{Document, Extras, Peer};
-use tokio::time::timeout;
+use id_render::{Document, Extras, Peer, Status};
+use tokio::time::{sleep, timeout};
 
 use super::Search;
-use crate::{output::short_id, stderr};
+use crate::{commands::ping::BUSY_DELAY, output::short_id, stderr};
 
 /// Maximum number of peers that are probed at once, and of addresses of each. Origin: each probe
 /// takes a socket, and macOS allows 256.
@@ -28,11 +28,15 @@ const MAX_NAMED: usize = 5;
 
 impl Search<'_> {
     /// Probes the selected peers for at most `time`, and returns the reason if it stops early.
+    ///
+    /// A peer that fails the probe keeps its address on the local network only if it is alive, as
+    /// behind a firewall that admits only the connection of the `local` node.
     pub(super) async fn probe(
         &mut self,
         document: &Document,
         extras: &mut Extras,
         (seeds, paths): (&[EndpointAddr], &BTreeMap<PublicKey, SocketAddr>),
+        local: Option<&Session>,
         time: Duration,
     ) -> Option<StopReason> {
         let (endpoint, settings) = (&self.endpoint, self.settings);
@@ -40,13 +44,18 @@ impl Search<'_> {
         if settings.is_local {
             policy = seeds.iter().take(1).fold(policy, AddressPolicy::open);
         }
-        extras.clear_remote_direct_ips();
+        let untested = extras.take_direct_ips();
         let is_selected = |peer: &&Peer| settings.output.only.is_of(peer, extras);
         let peers: Vec<_> = document.peers.iter().filter(is_selected).collect();
         let probes = stream::iter(peers.iter().copied()).map(async |peer| {
             let id = peer.node_id.parse().ok()?;
             let addrs = candidates(peer, paths.get(&id), &policy);
-            Some((peer.node_id.clone(), first_responding(endpoint, id, addrs).await?))
+            if let Some(ip) = first_responding(endpoint, id, addrs).await {
+                return Some((peer.node_id.clone(), ip));
+            }
+            let ip = *untested.get(&peer.node_id)?;
+            let has_responded = peer.status == Status::Answered && settings.resume.is_none();
+            (has_responded || responds_to(local?, id).await).then(|| (peer.node_id.clone(), ip))
         });
         let all = probes.buffer_unordered(MAX_PEERS).for_each(|found| {
             found.into_iter().for_each(|(node_id, ip)| extras.set_direct_ip(node_id, ip));
@@ -96,6 +105,18 @@ async fn first_responding(
     };
     let results = stream::iter(addrs).map(probe).buffered(MAX_ADDRS);
     results.filter_map(std::future::ready).next().await
+}
+
+/// Returns whether `peer` responds to a ping from `node`. The wait for that node's rate limit does not
+/// count towards the timeout.
+async fn responds_to(node: &Session, peer: PublicKey) -> bool {
+    loop {
+        match timeout(PROBE_TIMEOUT, node.peer_routes(Some(peer))).await {
+            Ok(Err(error)) if error.kind == FailKind::Busy => sleep(BUSY_DELAY).await,
+            Ok(Ok(routes)) => return !routes.is_empty(),
+            _ => return false,
+        }
+    }
 }
 
 fn warn<'a>(peers: impl Iterator<Item = &'a Peer>) {

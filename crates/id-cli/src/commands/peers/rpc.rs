@@ -92,7 +92,7 @@ impl Search<'_> {
         journal.map(|journal| journal.finish(&document)).transpose()?;
         if settings.probe && report.stopped_by != Some(StopReason::Interrupted) {
             let time = limits.timeout.saturating_sub(started.elapsed());
-            let stopped_by = self.probe(&document, &mut extras, (seeds, &paths), time).await;
+            let stopped_by = self.probe(&document, &mut extras, (seeds, &paths), local, time).await;
             if let (None, Some(reason)) = (report.stopped_by, stopped_by) {
                 report.stopped_by = Some(reason);
                 (document.crawl.complete, document.crawl.stopped_by) =
