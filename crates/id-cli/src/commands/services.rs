@@ -275,7 +275,11 @@ impl Call {
             Refusal::UnknownService | Refusal::UnknownMember => {
                 (Exit::Usage, "`id-cli services` lists them")
             }
-            Refusal::AmbiguousMember | Refusal::NoRoster => (Exit::Usage, "use a node id"),
+            Refusal::AmbiguousMember => (
+                Exit::Usage,
+                "use a node id, or have an operator run `id-cli members admit ID --name NAME`",
+            ),
+            Refusal::NoRoster => (Exit::Usage, "use a node id"),
             Refusal::Failing => (
                 Exit::Unmet,
                 "on its machine, start the program behind the service, or correct the service's port or check",

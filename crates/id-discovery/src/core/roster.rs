@@ -255,12 +255,20 @@ impl Roster {
     }
 
     /// Returns the name by which access rules may refer to a member. Returns `None` if the member
-    /// has chosen a name that looks like another node's id, or that an open invitation reserves for
-    /// another machine.
+    /// has chosen a name that looks like another node's id, that another machine had before, or
+    /// that an open invitation reserves for another machine.
     pub fn unambiguous_name(&self, node: &PublicKey, now: u64) -> Option<&str> {
-        let member = self.member(node, now).filter(|_| !self.0.state.is_lookalike(node));
-        let held_until = self.0.state.held_names.get(node);
-        member?.name.as_deref().filter(|_| held_until.is_none_or(|expires| now > *expires))
+        let state = &self.0.state;
+        let is_held = state.held_names.get(node).is_some_and(|expires| now <= *expires);
+        if is_held || state.is_lookalike(node) || state.namesakes.contains(node) {
+            return None;
+        }
+        self.member(node, now)?.name.as_deref()
+    }
+
+    /// Returns the members that have chosen a name which a revoked or renamed machine had.
+    pub fn namesakes(&self) -> &BTreeSet<PublicKey> {
+        &self.0.state.namesakes
     }
 
     /// Returns the key of the invitation by which a member joined, also if it was renamed since.

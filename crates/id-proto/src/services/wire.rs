@@ -60,7 +60,7 @@ pub enum Refusal {
     NotMember,
     #[error("no such member")]
     UnknownMember,
-    #[error("several members have this name")]
+    #[error("several machines have this name, or had it")]
     AmbiguousMember,
     #[error("this network has no roster to vouch for names")]
     NoRoster,

@@ -149,8 +149,24 @@ impl<'a> Listing<'a> {
         }
     }
 
+    /// Warns of the members whose name denotes no machine in access rules and DNS.
+    fn warn_of_namesakes(&self) {
+        for id in self.roster.namesakes() {
+            stderr::warning(&format!(
+                "{} has taken the name of a revoked or renamed machine, so allow=, `connect` and \
+                 DNS ignore that name",
+                self.secrets.label(id)
+            ));
+            stderr::hint(&format!(
+                "assign it that name or another: `id-cli members admit {} --name NAME`",
+                id.fmt_short()
+            ));
+        }
+    }
+
     /// Reports the work that is left to the node or to an operator.
     pub(super) fn report_unfinished(&self) -> Exit {
+        self.warn_of_namesakes();
         for (id, record) in self.roster.disputed() {
             let [member, by] = [id, &record.author].map(|id| self.secrets.label(id));
             stderr::failure(&format!(

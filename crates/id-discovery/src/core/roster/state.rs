@@ -14,7 +14,7 @@ use id_proto::{
 use super::{
     Origin, Records,
     authority::Authority,
-    names::{self, Claim},
+    names::{self, Claim, name_key},
     reserved::ReservedNames,
     retention,
 };
@@ -183,6 +183,11 @@ pub(super) struct Evaluation {
     /// which that invitation expires. They keep the name, because earlier releases assign it to
     /// them too.
     pub(super) held_names: BTreeMap<PublicKey, u64>,
+    /// The names that former members had, and that members had before an operator admitted them
+    /// again, in the form of [`name_key`].
+    past_names: BTreeSet<String>,
+    /// The members that have chosen one of the `past_names`.
+    pub(super) namesakes: BTreeSet<PublicKey>,
     pub(super) exclusions: BTreeSet<PublicKey>,
     /// The keys of the reusable invitations.
     pub(super) reusable: BTreeSet<PublicKey>,
@@ -211,6 +216,8 @@ impl Evaluation {
             joined_at: BTreeMap::new(),
             hex_named: BTreeSet::new(),
             held_names: BTreeMap::new(),
+            past_names: BTreeSet::new(),
+            namesakes: BTreeSet::new(),
             exclusions: BTreeSet::new(),
             reusable: BTreeSet::new(),
             unused: BTreeSet::new(),
@@ -344,6 +351,7 @@ impl Evaluation {
         // Only a permanent member's invitation is remembered. The join of an ephemeral member
         // expires, and with it the record of its invitation.
         let before = self.members.insert(node, member).filter(|it| it.expires.is_none());
+        self.past_names.extend(before.as_ref().and_then(|it| it.name.as_deref()).map(name_key));
         self.first_invitations.extend(before.and_then(|it| Some((node, it.invitation?))));
         Some(node)
     }
@@ -365,6 +373,8 @@ impl Evaluation {
         }
         self.members.retain(|node, _| !self.revoked.contains(node));
         self.former.retain(|node, _| !self.members.contains_key(node));
+        let former_names = self.former.values().filter_map(|it| it.name.as_deref());
+        self.past_names.extend(former_names.map(name_key));
     }
 
     fn assign_names(&mut self, self_named: &BTreeSet<PublicKey>) {
@@ -379,8 +389,8 @@ impl Evaluation {
         self.names = ReservedNames::of(&self.members);
     }
 
-    /// Finds the members in `self_named` whose name belongs to an open invitation, or reads as an
-    /// id.
+    /// Finds the members in `self_named` whose name belongs to an open invitation, was another
+    /// machine's, or reads as an id.
     pub(super) fn review_chosen_names(&mut self, self_named: BTreeSet<PublicKey>) {
         if self_named.is_empty() {
             return;
@@ -393,6 +403,8 @@ impl Evaluation {
                 *until = invite.expires.max(*until);
             }
         }
+        let owners = self.past_names.iter().filter_map(|name| self.names.owner(name));
+        self.namesakes.extend(owners.filter(|it| self_named.contains(*it)));
         let hex_named: Vec<_> =
             self_named.into_iter().filter(|it| self.ids_matching_name(it).is_some()).collect();
         self.hex_named.extend(hex_named);

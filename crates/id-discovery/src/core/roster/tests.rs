@@ -402,3 +402,20 @@ fn member_keeps_a_name_that_an_open_invitation_holds() {
     assert_eq!((name(&roster, 5), roster.unambiguous_name(&id(5), NOW)), ("db", None));
     assert_eq!(after(&roster, 1, &revoke(50)).unambiguous_name(&id(5), NOW), Some("db"));
 }
+
+#[test]
+fn past_name_counts_only_if_an_operator_assigns_it() {
+    for change in [revoke(4), admit(4, "desktop")] {
+        let freed = after(&office(), 1, &change);
+        let visited = joined(&after(&freed, 1, &invite(50, None, None)), 50, 5, NOW).unwrap();
+        let records = visited.records().cloned().collect();
+        for roster in [&visited, &Roster::new(visited.id(), records, NOW).unwrap()] {
+            assert_eq!((name(roster, 5), roster.unambiguous_name(&id(5), NOW)), ("Laptop", None));
+            assert_eq!(*roster.namesakes(), [id(5)].into());
+        }
+        let invited = joined(&after(&freed, 1, &invite(50, Some("laptop"), None)), 50, 5, NOW);
+        for roster in [after(&visited, 1, &admit(5, "laptop")), invited.unwrap()] {
+            assert_eq!(roster.unambiguous_name(&id(5), NOW), Some("laptop"));
+        }
+    }
+}
