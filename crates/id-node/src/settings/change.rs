@@ -24,8 +24,9 @@ Examples:
   id-node config set bootstrap+=seed.example.org:4433
 
 Keys are named like the flags. A tag or a service is added to the saved ones, in place of one with
-the same name. KEY+=VALUE adds to a list such as deny, and KEY=VALUE replaces it. Flags, variables
-and the configuration file override saved settings; the command then exits with 1.";
+the same name. A service keeps its allow= and forward=, unless you give them anew. KEY+=VALUE adds
+to a list such as deny, and KEY=VALUE replaces it. Flags, variables and the configuration file
+override saved settings; the command then exits with 1.";
 
 const UNSET_EXAMPLES: &str = "\
 Examples:
@@ -232,6 +233,11 @@ fn set(layer: &mut Layer, key: &str, value: &str) -> Result<Goal> {
     };
     ensure!(!items.is_empty(), "{key}: expected {example}");
     let (mut all, mut extended) = ((setting.items)(layer).context(key)?, Layer::default());
+    let merge = |new: Item| match new.namesake(&all) {
+        Some(saved) => (setting.merge)(None, &new, saved),
+        None => new,
+    };
+    let items: Vec<_> = items.into_iter().map(merge).collect();
     items.iter().cloned().for_each(|it| it.put_into(&mut all));
     (setting.set_items)(&mut extended, &all);
     *layer = extended.or(layer);
@@ -326,6 +332,20 @@ mod tests {
         assert_eq!(after(&commands).unwrap(), [tags, r#"service = ["SSH=2222"]"#]);
         let emptied = [&commands[..], &["unset tag", "unset service.ssh"]].concat();
         assert_eq!(after(&emptied).unwrap(), [""; 0]);
+    }
+
+    #[test]
+    fn changed_service_keeps_its_restrictions() {
+        let restricted = "set service db=5432,check=none,allow=ash,allow=@ci,forward=false";
+        for (commands, expected) in [
+            (&["set service db=5433"][..], "db=5433,allow=ash,allow=@ci,forward=false"),
+            (&["set service.DB=5433,forward=true"], "DB=5433,forward=true,allow=ash,allow=@ci"),
+            (&["set service db=5433,allow=@*"], "db=5433,allow=@*,forward=false"),
+            (&["unset service db", "set service db=5433"], "db=5433"),
+        ] {
+            let saved = after(&[&[restricted], commands].concat()).unwrap();
+            assert_eq!(saved, [format!(r#"service = ["{expected}"]"#)]);
+        }
     }
 
     #[test]

@@ -218,6 +218,13 @@ impl Machine {
             assert!(items.len() == 2 && items[0] != items[1], "refused\n{}", self.log);
             return assert_eq!(self.saved, before, "a refusal has an effect\n{}", self.log);
         }
+        // A service keeps its saved restriction.
+        let restriction = ",allow=ash";
+        for item in items.iter_mut().filter(|it| !it.1.ends_with(restriction)) {
+            if before.iter().any(|it| name(it) == name(item) && it.1.ends_with(restriction)) {
+                item.1 += restriction;
+            }
+        }
         let are_saved = items.iter().all(|it| self.saved.contains(it));
         assert!(are_saved, "rule 5: one of two values has won\n{}", self.log);
         let in_force = items_in(&self.check_hidden().await);
