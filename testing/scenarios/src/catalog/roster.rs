@@ -250,16 +250,13 @@ pub(super) fn adoption(world: &mut World) -> Result<Finding> {
     world.stop(&[3])?;
     world.expect(1, &["members"], 1)?;
     let [_, shown] = world.expect(1, &["members", "adopt", "--except", "n04"], 1)?;
-    ensure!(shown.contains("n03") && !shown.contains("n04"), "it would admit: {shown}");
+    let (admitted, revoked) = shown.split_once("will be revoked").unwrap_or_default();
+    ensure!(admitted.contains("n03") && !admitted.contains("n04"), "it would admit: {shown}");
+    ensure!(revoked.contains("n04"), "it would revoke: {shown}");
     let before = secret(world, 1)?;
     world.expect(1, &["members", "adopt", "--except", "n04", "--yes"], 0)?;
-    ensure!(secret(world, 1)? == before, "adoption has changed the secret");
-    ensure!(
-        listed(world, 1, "unlisted", "name")? == ["n04"],
-        "the node that was left out isn't shown"
-    );
+    ensure!(secret(world, 1)? != before, "the node that was left out has the secret");
     invite(world, 1, 5)?;
-    world.expect(1, &["secret", "exclude", "n04", "--yes"], 0)?;
     world.start(3, &[])?;
     await_one_network(world, &[1, 2, 3, 5], &[4])?;
     ensure!(

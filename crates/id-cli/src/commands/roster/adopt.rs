@@ -10,7 +10,7 @@ use id_client::id_proto::{
 use id_node::{config::check_name, roster::name_key};
 use id_render::sanitize;
 
-use super::ambiguous;
+use super::{ambiguous, revoke_all_but};
 use crate::{
     commands::operator::{Operator, Secrets, confirm},
     exit::{CliError, Exit},
@@ -29,6 +29,11 @@ pub(super) async fn run(
         let error = CliError::failure("this network already has a roster");
         return Err(error.with_hint("`id-cli members admit NODE` admits another node").into());
     }
+    if except.contains(&operator.node.id) {
+        return Err(
+            CliError::usage("--except names this machine, which becomes the operator").into()
+        );
+    }
     let secrets = operator.ask().await?;
     let is_admitted = |id: &&PublicKey| !except.contains(*id) && !secrets.is_revoked(id);
     let mut members: BTreeSet<_> = secrets.members.keys().filter(is_admitted).copied().collect();
@@ -37,6 +42,15 @@ pub(super) async fn run(
     let distrusting = operator.check_trust(&secrets, &members).await?;
     stderr::note("these nodes will be admitted, and their names reserved:");
     secrets.describe(&members, &distrusting).iter().for_each(|line| stderr::note(line));
+    let revoked: BTreeSet<_> =
+        except.iter().filter(|id| !secrets.is_revoked(id)).copied().collect();
+    if !revoked.is_empty() {
+        let labels: Vec<_> = revoked.iter().map(|id| secrets.label(id)).collect();
+        stderr::note(&format!(
+            "these will be revoked permanently, which replaces the secret: {}",
+            labels.join(", ")
+        ));
+    }
     if !is_sure {
         stderr::note(
             "any holder of the secret may have added some; leave them out with `--except`",
@@ -51,11 +65,15 @@ pub(super) async fn run(
         "the roster has {} members; this machine is its operator",
         members.len()
     ));
-    if !except.is_empty() {
-        stderr::warning("the nodes that were left out still have the secret: `id-cli revoke` them");
-    }
+    let exit = if revoked.is_empty() {
+        operator.ask().await?.report_unfinished()
+    } else {
+        let hint = "the roster exists: `id-cli revoke` the nodes that were left out";
+        let revocation = revoke_all_but(operator, revoked, &BTreeSet::new(), false);
+        revocation.await.inspect_err(|_| stderr::hint(hint))?
+    };
     if distrusting.is_empty() {
-        return Ok(operator.ask().await?.report_unfinished());
+        return Ok(exit);
     }
     stderr::failure("the nodes that don't trust this machine's operator-key ignore the roster");
     stderr::hint(&format!("start them once with --secret-operator {}", operator.key));
@@ -75,7 +93,7 @@ fn admissions(
     if let Some((name, ids)) = by_name.iter().find(|(_, ids)| ids.len() > 1) {
         let candidates: Vec<_> = ids.iter().map(|id| secrets.label_with_state(id)).collect();
         return Err(ambiguous(&sanitize::text(name), &candidates)
-            .with_hint("rename them, or leave out all but one with `--except ID`"));
+            .with_hint("rename them, or revoke all but one with `--except ID`"));
     }
     Ok(members.iter().map(|id| (*id, name(id).map(str::to_owned))).collect())
 }
