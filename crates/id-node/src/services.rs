@@ -312,6 +312,14 @@ impl Shared {
         responder.is_joining(&view)
     }
 
+    /// Returns whether the table may be incomplete.
+    #[cfg(feature = "program")]
+    fn has_doubt(&self) -> bool {
+        let responder = self.reader.responder();
+        let view = responder.view.borrow().clone();
+        responder.doubt(&view).is_some()
+    }
+
     /// Spawns a task that ends with the node at the latest.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));

@@ -215,7 +215,9 @@ impl Server {
         let found = self.find(directory, query, subject, client).await;
         let is_positive =
             matches!(&found, Found::Hosts(all) if all.iter().any(|it| !it.ips.is_empty()));
-        if is_positive || doubt.is_none() { found } else { Found::NotReady }
+        // The node may have become isolated while the query waited for its probes.
+        let is_certain = || doubt.is_none() && !self.shared.has_doubt();
+        if is_positive || is_certain() { found } else { Found::NotReady }
     }
 
     async fn find(
@@ -236,7 +238,7 @@ impl Server {
         let answers =
             |ips: &[IpAddr]| ips.iter().any(|ip| is_usable(ip) && query.is_answered_by(*ip));
         // An empty answer means that no member is reachable, so it must not be sent while a
-        // relevant probe is still running. Wait longer in that case, and then fail.
+        // relevant address is undecided. Wait longer in that case, and then fail.
         for wait in [SHORT_WAIT, LONG_WAIT] {
             let lookups = members
                 .iter()

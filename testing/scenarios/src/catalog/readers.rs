@@ -20,7 +20,6 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_harness::known_faults::KnownFaults;
 
 use super::{
     roster::{await_agreement, until},
@@ -225,7 +224,6 @@ struct Reader<'a> {
     script: Command,
     names: &'a [String],
     host: usize,
-    surface: &'static str,
     n_complete: usize,
     n_refused: usize,
     /// Since when all reads were refused although the host had no fault, and the longest such time.
@@ -241,7 +239,7 @@ impl<'a> Reader<'a> {
     fn new(
         world: &World,
         host: usize,
-        (surface, script): (&'static str, &str),
+        (surface, script): (&str, &str),
         names: &'a [String],
     ) -> Self {
         // The readers share the processors with the nodes, so they run at a lower priority.
@@ -256,7 +254,6 @@ impl<'a> Reader<'a> {
             script,
             names,
             host,
-            surface,
             refused_since: None,
             longest_refusal: Duration::ZERO,
             n_complete: 0,
@@ -283,14 +280,9 @@ impl<'a> Reader<'a> {
             (n_missing.is_none() && !has_fault).then(|| self.refused_since.unwrap_or(start));
         let refused_for = self.refused_since.map(|it| it.elapsed()).unwrap_or_default();
         self.longest_refusal = self.longest_refusal.max(refused_for);
-        let is_known = || {
-            let case = format!("{} during {}", self.surface, step());
-            has_fault && KnownFaults::of("readers").judge(case, Err("short".to_owned())).is_ok()
-        };
         match n_missing {
             None => self.n_refused += 1,
             Some(0) => self.n_complete += 1,
-            Some(_) if is_known() => self.n_refused += 1,
             Some(n) => {
                 let (ended, said) = (step(), self.messages.trim());
                 self.short.push(format!("{n} missing, read from {began} to {ended}: {said}"));

@@ -31,8 +31,9 @@ pub(super) const SHORT_WAIT: Duration = Duration::from_millis(800);
 /// The longer wait for a query whose answer would otherwise be empty. Origin: it covers a whole
 /// probe, and is below the 5 s after which resolvers give up.
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(4);
-/// After this many failures in a row, queries no longer wait for the probes of an address. Origin:
-/// a single failure may be due to a brief outage.
+/// After this many failures in a row, an address counts as unreachable, and queries no longer wait
+/// for its probes. Origin: the next probe starts 10 s after the first, by when a node whose own
+/// link has failed knows that it is isolated.
 const MAX_FAILURES: u32 = 2;
 /// Minimum and maximum delay between probes of an unresponsive address. Origin: `/targets` retries
 /// at similar intervals.
@@ -64,7 +65,36 @@ pub(super) struct Lookup {
     /// In the member's order of preference.
     pub(super) verified: Vec<IpAddr>,
     /// The addresses whose probe was still running when the wait ended, or could not be queued.
+    /// If none is verified, also the addresses that have only just failed: the fault may be this
+    /// node's.
     pub(super) undecided: Vec<IpAddr>,
+}
+
+impl Lookup {
+    fn of(results: &[(IpAddr, Verdict)]) -> Self {
+        let is_reached = results.iter().any(|it| it.1 == Verdict::Verified);
+        let mut lookup = Self::default();
+        for (ip, verdict) in results {
+            match verdict {
+                Verdict::Verified => lookup.verified.push(*ip),
+                Verdict::Failed if is_reached => {}
+                Verdict::Pending | Verdict::Failed => lookup.undecided.push(*ip),
+                Verdict::Unreachable => {}
+            }
+        }
+        lookup
+    }
+}
+
+/// The state of an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Verified,
+    Pending,
+    /// Its last probe has failed.
+    Failed,
+    /// It has failed [`MAX_FAILURES`] times before its last probe.
+    Unreachable,
 }
 
 #[derive(Debug)]
@@ -100,13 +130,19 @@ impl Probe {
         self.last_success().is_some_and(|at| now < at + VERIFICATION_TTL)
     }
 
-    /// Returns whether the address is verified, or `None` if the probe is still running after
-    /// `wait`.
-    async fn result(&self, wait: Duration) -> Option<bool> {
-        if !self.has_recent_success(Instant::now()) && self.n_failures < MAX_FAILURES {
-            timeout_at(self.started + wait, self.is_verified.wait()).await.ok()?;
+    /// Returns the state of the address, at most `wait` after the probe's start.
+    async fn result(&self, wait: Duration) -> Verdict {
+        if self.has_recent_success(Instant::now()) {
+            return Verdict::Verified;
         }
-        Some(self.has_recent_success(Instant::now()))
+        if self.n_failures >= MAX_FAILURES {
+            return Verdict::Unreachable;
+        }
+        match timeout_at(self.started + wait, self.is_verified.wait()).await {
+            Ok(_) if self.has_recent_success(Instant::now()) => Verdict::Verified,
+            Ok(_) => Verdict::Failed,
+            Err(_) => Verdict::Pending,
+        }
     }
 
     fn is_due(&self, now: Instant) -> bool {
@@ -146,18 +182,14 @@ impl Addresses {
         if id == me {
             return Lookup { verified: own_ips(&own, client), undecided: Vec::new() };
         }
-        let verify =
-            |addr: SocketAddr| async move { self.probe(directory, id, addr)?.result(wait).await };
-        let (addrs, mut lookup) = (announced(directory, id), Lookup::default());
-        let results = join_all(addrs.iter().copied().map(verify)).await;
-        for (addr, result) in addrs.iter().zip(results) {
-            match result {
-                Some(true) => lookup.verified.push(addr.ip().to_canonical()),
-                Some(false) => {}
-                None => lookup.undecided.push(addr.ip().to_canonical()),
-            }
-        }
-        lookup
+        let verify = |addr: SocketAddr| async move {
+            let verdict = match self.probe(directory, id, addr) {
+                Some(probe) => probe.result(wait).await,
+                None => Verdict::Pending,
+            };
+            (addr.ip().to_canonical(), verdict)
+        };
+        Lookup::of(&join_all(announced(directory, id).into_iter().map(verify)).await)
     }
 
     /// Returns the last probe of an address, or starts one.
@@ -227,13 +259,26 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn queries_wait_for_a_probe_until_two_have_failed() {
         let mut last = None;
-        for expected in [(None, SHORT_WAIT), (None, SHORT_WAIT), (Some(false), Duration::ZERO)] {
+        let early = (Verdict::Pending, SHORT_WAIT, Verdict::Failed);
+        let late = (Verdict::Unreachable, Duration::ZERO, Verdict::Unreachable);
+        for (running, wait, ended) in [early, early, late] {
             let probe = Probe::after(last.as_ref(), Instant::now());
-            assert_eq!((probe.result(SHORT_WAIT).await, probe.started.elapsed()), expected);
+            assert_eq!((probe.result(SHORT_WAIT).await, probe.started.elapsed()), (running, wait));
             probe.is_verified.set(false).unwrap();
-            assert_eq!(probe.result(LONG_WAIT).await, Some(false));
+            assert_eq!(probe.result(LONG_WAIT).await, ended);
             last = Some(probe);
         }
+    }
+
+    #[test]
+    fn recent_failure_decides_only_if_the_member_is_reached() {
+        let [one, other] = [1, 2].map(|n| IpAddr::from([10, 0, 0, n]));
+        let lists = |first, second| {
+            let lookup = Lookup::of(&[(one, first), (other, second)]);
+            [lookup.verified, lookup.undecided]
+        };
+        assert_eq!(lists(Verdict::Failed, Verdict::Unreachable), [vec![], vec![one]]);
+        assert_eq!(lists(Verdict::Failed, Verdict::Verified), [vec![other], vec![]]);
     }
 
     #[test]
