@@ -7,6 +7,7 @@
 pub(crate) mod access;
 pub(crate) mod backoff;
 pub(crate) mod counters;
+mod entitlements;
 pub(crate) mod event;
 pub(crate) mod failure_detector;
 pub(crate) mod hubs;
@@ -24,6 +25,7 @@ pub(crate) mod standing;
 pub(crate) mod timings;
 pub(crate) mod trust;
 
+pub use self::entitlements::Entitlements;
 pub(crate) use self::{
     access::AccessList,
     backoff::with_jitter,

@@ -28,6 +28,7 @@ mod metrics;
 mod program;
 mod provide;
 mod race;
+mod refusals;
 mod registry;
 mod report;
 mod spec;
@@ -44,7 +45,7 @@ use std::{
 use futures::future::join_all;
 use id_discovery::{
     Discovery,
-    daemon::{Gate, Protocol, Reader, Roster, Supervisor},
+    daemon::{Bucket, Gate, Protocol, Rate, Reader, Roster, Supervisor},
 };
 use id_proto::{
     Tags,
@@ -64,8 +65,8 @@ use tracing::warn;
 
 pub(crate) use self::report::Reporter;
 use self::{
-    backend::Connector, dial::Dialler, directory::Directory, metrics::Refusals, registry::Registry,
-    window::Budget,
+    backend::Connector, dial::Dialler, directory::Directory, metrics::Refusals,
+    refusals::RefusalLog, registry::Registry, window::Budget,
 };
 pub use self::{
     program::{Stream, attach, request},
@@ -84,6 +85,9 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 const STARTUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a refusal waits for a newcomer's admission. Origin: half the timeout for opening a stream.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The rate at which requests make the node pull the roster. Origin: a guess; one pull brings all
+/// admissions that the peer knows.
+const PULL_RATE: Rate = Rate { burst: 8, gap: Duration::from_secs(1) };
 /// The interval at which a request checks for the end of a join. Origin: a few round trips.
 const JOIN_POLL: Duration = Duration::from_millis(50);
 
@@ -135,6 +139,9 @@ struct Shared {
     clients: Arc<Semaphore>,
     /// The refusals that local programs have got.
     failures: Refusals,
+    refusal_log: Mutex<RefusalLog>,
+    /// The budget of [`PULL_RATE`].
+    pulls: Mutex<Bucket>,
     budget: Arc<Budget>,
     connector: Connector,
     dialler: Dialler,
@@ -192,6 +199,8 @@ impl Services {
             open: watch::Sender::new(registry::Usage::new(max_connections)),
             clients: Semaphore::new(max_connections).into(),
             failures: Refusals::default(),
+            refusal_log: Mutex::default(),
+            pulls: Mutex::default(),
             budget: Arc::default(),
             connector,
             dialler: Dialler::default(),
@@ -272,9 +281,25 @@ impl Shared {
         Directory::of(&self.reader.responder())
     }
 
-    /// Waits until the roster has all `peers`, or for [`ADMISSION_TIMEOUT`]. Admissions spread in
-    /// batches, so a newcomer can be in the table, and call, before the roster vouches for its name.
+    fn uptime(&self) -> Duration {
+        self.reader.responder().clock.now().mono
+    }
+
+    /// Waits until the roster has all `peers`, or for [`ADMISSION_TIMEOUT`].
+    ///
+    /// Admissions spread in batches, so a newcomer can call before its record has arrived. This
+    /// node may also have lost records to a damaged file or a wrong clock. A member has its own
+    /// record, so the node pulls from it. That gives a caller no new power: any holder of the
+    /// secret can cause a pull by a notice.
     async fn await_admission(&self, peers: &[PublicKey]) {
+        let directory = self.directory();
+        let is_missing =
+            |it: &&PublicKey| **it != self.endpoint.id() && directory.is_unlisted(**it);
+        for peer in peers.iter().filter(is_missing) {
+            if lock(&self.pulls).take(PULL_RATE, self.uptime()) {
+                self.reader.responder().pull_roster_from(*peer);
+            }
+        }
         let admitted = async {
             for peer in peers {
                 while self.directory().is_unlisted(*peer) {

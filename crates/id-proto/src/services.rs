@@ -178,6 +178,8 @@ pub enum Principal {
     Invitation(String),
     /// The current members of the roster. Written as `@*`.
     Roster,
+    /// Every holder of the network's secret, whether or not it is on the roster. Written as `*`.
+    SecretHolder,
 }
 
 impl FromStr for Principal {
@@ -191,6 +193,7 @@ impl FromStr for Principal {
         match invitation.unwrap_or(text) {
             "" => Err(NameError::Principal),
             "*" if invitation.is_some() => Ok(Self::Roster),
+            "*" => Ok(Self::SecretHolder),
             name if name.contains(['=', ';', ',']) || name.starts_with(['"', '\'']) => {
                 Err(NameError::Punctuation)
             }
@@ -208,6 +211,7 @@ impl fmt::Display for Principal {
             Self::Member(name) => f.write_str(name),
             Self::Invitation(name) => write!(f, "@{name}"),
             Self::Roster => f.write_str("@*"),
+            Self::SecretHolder => f.write_str("*"),
         }
     }
 }

@@ -73,7 +73,7 @@ pub(crate) enum ServiceCommand {
         listen: SocketAddr,
         /// Name of the service
         service: ServiceName,
-        /// Use only these members: names, node ids, or @INVITATION
+        /// Use only these members: names, node ids, or @INVITATION; * includes unlisted nodes
         #[arg(long, value_name = "MEMBER,…", value_delimiter = ',')]
         on: Vec<Principal>,
         #[command(flatten)]

@@ -289,12 +289,16 @@ impl Call {
                 Exit::NoSource,
                 "run `id-cli doctor`; two machines behind NAT need a hub or a relay",
             ),
-            Refusal::NotAllowed => {
-                (Exit::Failure, "its allow= needs this member's name in the roster, or its node id")
-            }
+            Refusal::NotAllowed => (
+                Exit::Failure,
+                "this machine must be on the roster, and match the service's allow= if it has one; \
+                 the host logs the cure as `service_refused`",
+            ),
             Refusal::NotForwarded => (Exit::Failure, "connect to its port directly"),
             Refusal::UnknownKey => (Exit::Failure, add_key.as_str()),
-            Refusal::NotMember => (Exit::Failure, "check `id-cli members`"),
+            Refusal::NotMember => {
+                (Exit::Failure, "check `id-cli members`; an operator can admit an unlisted node")
+            }
             _ => (Exit::Failure, "try again later"),
         };
         CliError {

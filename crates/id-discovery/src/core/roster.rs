@@ -6,6 +6,7 @@
 
 mod admissions;
 mod append;
+mod attestation;
 mod authority;
 mod changes;
 mod closure;
@@ -31,7 +32,7 @@ use id_proto::{
     roster::{BucketDigests, Digest, RecordAction, RecordHash, RosterId, SignedRecord, Summary},
 };
 
-use self::{admissions::RecentChanges, shelf::Shelf, state::Evaluation};
+use self::{admissions::RecentChanges, attestation::Attestation, shelf::Shelf, state::Evaluation};
 pub use self::{
     changes::RosterRefusal,
     leases::Expiring,
@@ -63,6 +64,7 @@ struct Inner {
     /// The range of Unix times in which no record has to be dropped or restored.
     stable: Range<u64>,
     recent_changes: RecentChanges,
+    attestation: Option<Attestation>,
 }
 
 /// The content of the founding record.
@@ -138,6 +140,7 @@ impl Roster {
             shelf,
             stable,
             recent_changes,
+            attestation: None,
         }))
     }
 
@@ -170,6 +173,8 @@ impl Roster {
         let new = Self::evaluate(self.0.origin.clone(), records, shelf, was_held, now);
         let old = std::mem::replace(self, new);
         self.record_change_from(&old);
+        let attestation = old.0.attestation.as_ref().map(Attestation::without_cache);
+        Arc::make_mut(&mut self.0).attestation = attestation;
         old.digest() != self.digest()
     }
 

@@ -22,7 +22,10 @@ use super::{
 #[cfg(feature = "blobs")]
 use crate::store::blobs::{Blobs, Passes};
 use crate::{
-    core::{Counts, Role, View, counters::Named, membership::stated, roster::Roster},
+    core::{
+        Counts, Entitlements, KeyringHint, Role, View, counters::Named, membership::stated,
+        roster::Roster,
+    },
     net::{Access, Clock, Evidence, GossipCount, Routes, hubs::HubConfig, status::Reports},
     rpc::operator::{self, OperatorQueue, Reloads},
 };
@@ -190,6 +193,20 @@ impl Responder {
     /// Returns the network's roster, if it has one.
     pub fn roster(&self) -> Option<Roster> {
         self.secrets.get()?.current().roster().cloned()
+    }
+
+    /// Returns the nodes that are entitled to services. `view` must come from this responder.
+    pub fn entitlements(&self, view: &View) -> Entitlements {
+        let of = |it: &SecretsHandle| Entitlements::of(&it.current(), view, it.now());
+        self.secrets.get().map(of).unwrap_or_default()
+    }
+
+    /// Has the node pull the records that `peer` has and it lacks. The caller must limit its rate.
+    pub fn pull_roster_from(&self, peer: PublicKey) {
+        if let Some(secrets) = self.secrets.get() {
+            // If the queue is full, the node is pulling anyway.
+            let _ = secrets.hints.try_send(KeyringHint::Elsewhere(peer.into()));
+        }
     }
 
     /// Returns the counters and the table's gauges.

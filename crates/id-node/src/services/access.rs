@@ -14,30 +14,36 @@ pub(super) struct Identity {
     pub(super) is_vouched: bool,
     pub(super) invitation: Option<String>,
     pub(super) is_on_roster: bool,
+    /// Whether it is on the roster, or the network has none.
+    pub(super) is_entitled: bool,
 }
 
 impl Identity {
     pub(super) fn in_roster(roster: &Roster, id: PublicKey, now: u64) -> Self {
         let invite = roster.invitation_of(&id, now).and_then(|key| roster.invitations().get(&key));
+        let is_on_roster = roster.member(&id, now).is_some();
         Self {
             id,
             name: roster.member(&id, now).and_then(|it| it.name.clone()),
             is_vouched: roster.unambiguous_name(&id, now).is_some(),
             invitation: invite.and_then(|it| it.name.clone()),
-            is_on_roster: roster.member(&id, now).is_some(),
+            is_on_roster,
+            is_entitled: is_on_roster,
         }
     }
 
-    /// Returns whether an entry of `list` matches this member. An empty list matches every member.
+    /// Returns whether an entry of `list` matches this node. An empty list matches every entitled
+    /// node.
     pub(super) fn is_among(&self, list: &[Principal]) -> bool {
         let is = |principal: &Principal| match principal {
             Principal::Node(id) => *id == self.id,
             Principal::Member(name) => self.is_vouched && is_same(self.name.as_deref(), name),
             Principal::Invitation(name) => is_same(self.invitation.as_deref(), name),
             Principal::Roster => self.is_on_roster,
+            Principal::SecretHolder => true,
             _ => false,
         };
-        list.is_empty() || list.iter().any(is)
+        if list.is_empty() { self.is_entitled } else { list.iter().any(is) }
     }
 }
 
@@ -46,7 +52,7 @@ pub(super) fn is_same(name: Option<&str>, other: &str) -> bool {
 }
 
 /// Returns the entries of `list` that match no member and no open invitation. Without a roster,
-/// only node ids can match.
+/// only node ids and `*` can match.
 pub(super) fn unmatched<'a>(
     roster: Option<&Roster>,
     list: &'a [Principal],
@@ -68,6 +74,7 @@ pub(super) fn unmatched<'a>(
         Principal::Member(name) => members.contains(&name_key(name)),
         Principal::Invitation(name) => invitations.contains(&name_key(name)),
         Principal::Roster => roster.is_some(),
+        Principal::SecretHolder => true,
         _ => false,
     };
     list.iter().filter(|it| !matches(it)).collect()

@@ -87,12 +87,13 @@ pub(super) async fn any(
     hosts: &[Principal],
 ) -> Result<Upstream, Refusal> {
     let mut found = candidates(&shared.directory(), service, hosts);
-    if !hosts.is_empty() && found.is_err() {
-        let unlisted = shared.directory().unlisted(|host| {
-            Offer::find(service, |key| host.tag(key)).is_some_and(|it| it.health == Health::Up)
-        });
+    if found.is_err() {
+        let unlisted = shared.directory().unlisted_hosts(service);
         shared.await_admission(&unlisted).await;
         found = candidates(&shared.directory(), service, hosts);
+    }
+    if found == Err(Refusal::NotMember) {
+        shared.log_unlisted_host(service);
     }
     let (ids, are_up) = found?;
     let attempts: Vec<_> = ids.into_iter().map(|host| one(shared, host, service)).collect();

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_discovery::daemon::{Responder, Roster, stated};
+use id_discovery::daemon::{Entitlements, Responder, stated};
 use id_proto::{
     PeerState, SignedAnnouncement,
     iroh_base::PublicKey,
@@ -19,7 +19,7 @@ use crate::membership::View;
 #[derive(Debug)]
 pub(super) struct Directory {
     pub(super) view: Arc<View>,
-    roster: Option<Roster>,
+    entitlements: Entitlements,
     mono: Duration,
     unix: u64,
 }
@@ -27,7 +27,8 @@ pub(super) struct Directory {
 impl Directory {
     pub(super) fn of(responder: &Responder) -> Self {
         let (view, now) = (responder.view.borrow().clone(), responder.clock.now());
-        Self { view, roster: responder.roster(), mono: now.mono, unix: now.unix.as_secs() }
+        let entitlements = responder.entitlements(&view);
+        Self { view, entitlements, mono: now.mono, unix: now.unix.as_secs() }
     }
 
     /// Returns this node and the live peers.
@@ -50,9 +51,13 @@ impl Directory {
         self.view.entry(&id).is_some_and(|it| self.view.peer(it).state() == PeerState::Suspected)
     }
 
-    /// Returns whether the network has a roster, and `id` is not on it.
+    pub(super) fn has_lost_roster(&self) -> bool {
+        self.entitlements.has_lost_roster()
+    }
+
+    /// Returns whether the network has a roster, and this node does not find `id` on it.
     pub(super) fn is_unlisted(&self, id: PublicKey) -> bool {
-        self.roster.as_ref().is_some_and(|it| it.member(&id, self.unix).is_none())
+        !self.entitlements.includes(&id)
     }
 
     /// Returns the live nodes that are not on the roster, and whose announcement `matches`.
@@ -61,41 +66,65 @@ impl Directory {
         ids.filter(|id| self.is_unlisted(*id)).collect()
     }
 
+    /// Returns the live nodes that are not on the roster, and announce `service` as up.
+    pub(super) fn unlisted_hosts(&self, service: &ServiceName) -> Vec<PublicKey> {
+        self.unlisted(|host| {
+            Offer::find(service, |key| host.tag(key)).is_some_and(|it| it.health == Health::Up)
+        })
+    }
+
     pub(super) fn identity(&self, id: PublicKey) -> Identity {
-        let Some(roster) = &self.roster else {
-            let name = self.get(id).and_then(|it| it.name.clone());
-            return Identity { id, name, is_vouched: false, invitation: None, is_on_roster: false };
-        };
-        Identity::in_roster(roster, id, self.unix)
+        if let Some((roster, now)) = self.entitlements.listing(&id) {
+            return Identity::in_roster(roster, id, now);
+        }
+        let is_entitled = self.entitlements.includes(&id);
+        let name = if is_entitled { self.get(id).and_then(|it| it.name.clone()) } else { None };
+        Identity { id, name, is_vouched: false, invitation: None, is_on_roster: false, is_entitled }
     }
 
     /// Returns the entries of `list` that match no member and no open invitation.
     pub(super) fn unmatched<'a>(&self, list: &'a [Principal]) -> Vec<&'a Principal> {
-        access::unmatched(self.roster.as_ref(), list, self.unix)
+        access::unmatched(self.entitlements.roster(), list, self.unix)
     }
 
-    /// Fails if `list` has entries other than node ids, but the network has no roster to
-    /// authenticate them.
+    /// Fails if `list` has entries that only a roster can authenticate, but the network has none.
     pub(super) fn check_vouched(&self, list: &[Principal]) -> Result<(), Refusal> {
-        let are_ids = list.iter().all(|it| matches!(it, Principal::Node(_)));
-        (are_ids || self.roster.is_some()).then_some(()).ok_or(Refusal::NoRoster)
+        let are_ids =
+            list.iter().all(|it| matches!(it, Principal::Node(_) | Principal::SecretHolder));
+        let has_roster = self.entitlements.roster().is_some() || self.has_lost_roster();
+        (are_ids || has_roster).then_some(()).ok_or(Refusal::NoRoster)
     }
 
-    /// Returns the live member with this id or name. Names come from the roster, or from
-    /// announcements if the network has none.
+    /// Returns the live member with this id or name.
     pub(super) fn member(&self, name: &str) -> Result<&SignedAnnouncement, Refusal> {
-        let id = match (name.parse(), &self.roster) {
-            (Ok(id), _) => id,
+        self.get(self.resolve(name)?).ok_or(Refusal::Unreachable)
+    }
+
+    /// Returns the member with this id or name, if it is live or only has another time than this
+    /// node. A service may be the only way to set its clock.
+    pub(super) fn dialable(&self, name: &str) -> Result<PublicKey, Refusal> {
+        let id = self.resolve(name)?;
+        let is_running = self.get(id).is_some()
+            || self.view.neighbours.contains(&id)
+            || self.view.is_misdated(&id);
+        is_running.then_some(id).ok_or(Refusal::Unreachable)
+    }
+
+    /// Returns the id for an id or name. Names come from the roster, or from announcements if the
+    /// network has none.
+    fn resolve(&self, name: &str) -> Result<PublicKey, Refusal> {
+        match (name.parse(), self.entitlements.roster()) {
+            (Ok(id), _) => Ok(id),
             (_, Some(roster)) => {
                 let named =
                     roster.members(self.unix).find(|(_, it)| is_same(it.name.as_deref(), name));
                 let id = *named.ok_or(Refusal::UnknownMember)?.0;
                 roster.unambiguous_name(&id, self.unix).ok_or(Refusal::AmbiguousMember)?;
-                id
+                Ok(id)
             }
-            (_, None) => return self.claimant(name),
-        };
-        self.get(id).ok_or(Refusal::Unreachable)
+            (_, None) if self.has_lost_roster() => Err(Refusal::NotMember),
+            (_, None) => Ok(self.claimant(name)?.node_id),
+        }
     }
 
     fn claimant(&self, name: &str) -> Result<&SignedAnnouncement, Refusal> {
@@ -110,7 +139,8 @@ impl Directory {
     }
 
     /// Returns the services of live members, each with the state of its host. The services of missing
-    /// members are included as unreachable, and so is a service whose hosts have all left.
+    /// members and of unlisted nodes are included as unreachable, and so is a service whose hosts
+    /// have all left.
     pub(super) fn offers(&self) -> Vec<(PublicKey, Offer, PeerState)> {
         let offers = |it: &SignedAnnouncement, host: PeerState| {
             let (node, offers) = (it.node_id, Offer::all(&it.tags()).into_iter());
@@ -122,6 +152,10 @@ impl Directory {
             gone.flat_map(move |it| offers(&it.entry.announcement, it.state))
         };
         let live = self.live().flat_map(move |it| offers(it, PeerState::Here));
+        let live = live.map(|(node, offer, host)| {
+            let health = if self.is_unlisted(node) { Health::Unreachable } else { offer.health };
+            (node, Offer { health, ..offer }, host)
+        });
         let mut all = live.chain(gone(PeerState::is_missing)).collect();
         add_last_hosts(&mut all, gone(|it| it == PeerState::Left), |it| &it.1.name);
         all
@@ -160,6 +194,8 @@ impl Directory {
             Err(Refusal::Draining)
         } else if self.gone().any(|it| offer(&it).is_some()) {
             Err(Refusal::Unreachable)
+        } else if hosts.is_empty() && !self.unlisted_hosts(service).is_empty() {
+            Err(Refusal::NotMember)
         } else {
             Err(Refusal::UnknownService)
         }

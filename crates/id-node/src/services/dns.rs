@@ -16,7 +16,7 @@ use id_client::StandingState;
 use id_proto::{
     SignedAnnouncement,
     iroh_base::PublicKey,
-    services::{Offer, wire::Refusal},
+    services::{Offer, Principal, ServiceName, wire::Refusal},
 };
 use rand::seq::SliceRandom;
 use tokio::{
@@ -166,17 +166,24 @@ impl Server {
         query.respond(&found, udp)
     }
 
-    /// Waits while the node is joining, and a peer that it awaits could change the answer. Returns
-    /// `None` if that takes too long.
+    /// Waits while the node lacks its roster, or is joining and awaits a peer that could change the
+    /// answer. Returns `None` if that takes too long.
     async fn directory_for(&self, subject: &Subject) -> Option<Directory> {
         // For a member's name, a resolver gains more by asking its next server.
         let wait = if matches!(subject, Subject::Service(..)) { LONG_WAIT } else { SHORT_WAIT };
         let (deadline, mut slot) = (Instant::now() + wait, None);
+        if let Subject::Service(service, hosts) = subject {
+            self.await_new_hosts(service, hosts.as_slice()).await;
+        }
         loop {
             let directory = self.shared.directory();
             let is_listed = matches!(subject, Subject::Member(it) if directory.member(it).is_ok());
             let responder = self.shared.reader.responder();
-            if is_listed || !responder.awaits(&directory.view, |it| concerns(subject, it)) {
+            let is_waiting = || {
+                directory.has_lost_roster()
+                    || responder.awaits(&directory.view, |it| concerns(subject, it))
+            };
+            if is_listed || !is_waiting() {
                 return Some(directory);
             }
             slot = slot.or_else(|| self.held.try_acquire().ok());
@@ -184,6 +191,21 @@ impl Server {
                 return None;
             }
             sleep(JOIN_POLL).await;
+        }
+    }
+
+    /// Waits briefly if only unlisted nodes offer `service`, since they may have just joined.
+    async fn await_new_hosts(&self, service: &ServiceName, hosts: &[Principal]) {
+        let is_unlisted =
+            || self.shared.directory().healthy(service, hosts) == Err(Refusal::NotMember);
+        if is_unlisted()
+            && let Ok(_slot) = self.held.try_acquire()
+        {
+            let unlisted = self.shared.directory().unlisted_hosts(service);
+            let _ = timeout(SHORT_WAIT, self.shared.await_admission(&unlisted)).await;
+            if is_unlisted() {
+                self.shared.log_unlisted_host(service);
+            }
         }
     }
 

@@ -170,16 +170,18 @@ impl Handler {
 
     async fn connect(&self, member: &str, service: &ServiceName) -> Result<Upstream> {
         self.shared.await_table().await?;
-        if matches!(self.shared.directory().member(member), Err(Refusal::UnknownMember)) {
+        let found = self.shared.directory().dialable(member);
+        if matches!(found, Err(Refusal::UnknownMember | Refusal::NotMember)) {
             let claimants =
                 self.shared.directory().unlisted(|it| is_same(it.name.as_deref(), member));
             self.shared.await_admission(&claimants).await;
         }
-        let host = self.shared.directory().member(member)?.clone();
+        let host = self.shared.directory().dialable(member)?;
         // Dial the host even if its tags lack the service, since they may be outdated. The tags
         // only serve to explain a refusal by an earlier release, which gives no reason.
-        let is_offered = Offer::find(service, |key| host.tag(key)).is_some();
-        dial::one(&self.shared, host.node_id, service).await.map_err(|refusal| {
+        let is_offered = (self.shared.directory().get(host))
+            .is_none_or(|it| Offer::find(service, |key| it.tag(key)).is_some());
+        dial::one(&self.shared, host, service).await.map_err(|refusal| {
             let is_unknown = refusal == Refusal::Unreachable && !is_offered;
             let refusal = if is_unknown { Refusal::UnknownService } else { refusal };
             self.shared.failures.count(refusal);

@@ -89,6 +89,15 @@ async fn serve(shared: &Arc<Shared>, caller: PublicKey, mut stream: QuicStream) 
     backend.join(End::quic(stream, has_frames, &shared.budget)).await
 }
 
+/// Waits for the admission of `caller`, if `service` would refuse it now.
+async fn await_permission(shared: &Shared, caller: PublicKey, service: &ServiceName) {
+    let identity = shared.directory().identity(caller);
+    let verdict = shared.registry.borrow().authorise(service, &identity);
+    if verdict == Err(Refusal::NotAllowed) {
+        shared.await_admission(&[caller]).await;
+    }
+}
+
 /// An authorised connection to a backend.
 #[derive(Debug)]
 pub(super) struct Backend {
@@ -111,7 +120,7 @@ impl Drop for Slot {
 }
 
 impl Backend {
-    /// Connects on behalf of `caller`, which must be a member.
+    /// Connects on behalf of `caller`, which must have proved the secret.
     pub(super) async fn open(
         shared: &Arc<Shared>,
         caller: PublicKey,
@@ -119,7 +128,10 @@ impl Backend {
     ) -> Result<Self, Refusal> {
         let counters = shared.registry.borrow().counters(service).ok_or(Refusal::UnknownService)?;
         let opened = Self::connect(shared, caller, service).await;
-        let (end, slot) = opened.inspect_err(|refusal| counters.refusals.count(*refusal))?;
+        let (end, slot) = opened.inspect_err(|refusal| {
+            counters.refusals.count(*refusal);
+            shared.log_refusal(caller, service, *refusal);
+        })?;
         counters.connections.fetch_add(1, Relaxed);
         Ok(Self { end, slot, counters })
     }
@@ -130,10 +142,7 @@ impl Backend {
         service: &ServiceName,
     ) -> Result<(End, Slot), Refusal> {
         // A caller that may still be refused occupies no slot while it waits.
-        let identity = shared.directory().identity(caller);
-        if shared.registry.borrow().authorise(service, &identity) == Err(Refusal::NotAllowed) {
-            shared.await_admission(&[caller]).await;
-        }
+        await_permission(shared, caller, service).await;
         // Counted first, so that a drain cannot miss a connection that was just admitted.
         let key = (caller, service.clone());
         if !shared.open.send_if_modified(|usage| usage.acquire(&key)) {
@@ -169,8 +178,12 @@ impl Backend {
                 registry
                     .borrow_and_update()
                     .authorise(service, &identity)
+                    .inspect_err(|refusal| shared.log_refusal(*caller, service, *refusal))
                     .map_err(io::Error::other)?;
-                let _ = timeout(REVIEW_INTERVAL, registry.changed()).await;
+                // A lease may only seem to have ended, because this node's clock has jumped.
+                if timeout(REVIEW_INTERVAL, registry.changed()).await.is_err() {
+                    await_permission(shared, *caller, service).await;
+                }
             }
         };
         tokio::select! {

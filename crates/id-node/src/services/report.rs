@@ -81,6 +81,12 @@ impl Shared {
         let (directory, mut errors) = (self.directory(), self.registry.borrow().errors());
         let with_reason = |(instance, host): (Instance, _)| {
             let reason = match host {
+                PeerState::Here if directory.has_lost_roster() => {
+                    Some("this machine's roster was damaged".to_owned())
+                }
+                PeerState::Here if directory.is_unlisted(instance.node) => {
+                    Some("its host is not on the roster".to_owned())
+                }
                 _ if instance.node == self.endpoint.id() => errors.remove(&instance.offer.name),
                 PeerState::Left => Some("its host has left".to_owned()),
                 PeerState::Lost => Some("its host is lost".to_owned()),

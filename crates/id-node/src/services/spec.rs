@@ -27,7 +27,7 @@ pub struct Spec {
     pub(super) http: HttpOptions,
     pub(super) interval: Duration,
     pub(super) timeout: Duration,
-    /// Empty for all members.
+    /// Empty for the roster's members, or for all holders of the secret if there is no roster.
     pub(super) allow: Vec<Principal>,
     pub(super) is_forwarded: bool,
 }

@@ -3,6 +3,7 @@
 mod backends;
 mod differential;
 pub(crate) mod office;
+mod roster;
 mod streams;
 
 use futures::FutureExt;

@@ -247,6 +247,7 @@ mod tests {
         let hosts = vec!["a".parse().unwrap(), "@b".parse().unwrap()];
         let forward = b"\x02\0\x7f\0\0\x01\x50\x03web\x02\x01\x01a\x02\x01b";
         pinned(Request::Forward { listen, service: web(), hosts }, forward);
+        pinned([Principal::Roster, Principal::SecretHolder], &[3, 4]);
         pinned(Request::Drain(web()), b"\x03\x03web");
         pinned(Request::Resume(web()), b"\x04\x03web");
         pinned(Response::Done, &[0]);

@@ -290,7 +290,13 @@ pub(super) fn newcomer(world: &mut World) -> Result<Finding> {
     world.start(1, &["init", "office", "--service", "db=7,check=none,allow=n02"])?;
     let [ticket, _] = world.expect(1, &["ticket", "--with-secret"], 0)?;
     world.start(2, &["--bootstrap", ticket.trim(), "--service", "web=7,check=none"])?;
-    (1..=2).try_for_each(|host| await_up(world, host, 2))?;
+    for host in 1..=2 {
+        until("the newcomer's service is listed, but not as up", || {
+            let [list, _] = world.expect(host, &["services"], 0)?;
+            Ok(list.contains("its host is not on the roster"))
+        })?;
+        await_up(world, host, 1)?;
+    }
     let _forwarders = [forward(world, 1, "7000 web --on n02")?, forward(world, 2, "7000 db")?];
     let open = || anyhow::Ok([connect(world, 1, 7000)?, connect(world, 2, 7000)?]);
 

@@ -161,7 +161,8 @@ impl View {
     }
 
     /// Returns whether the peer's last refused statement had a timestamp out of range.
-    pub(crate) fn is_misdated(&self, peer: &PublicKey) -> bool {
+    #[doc(hidden)]
+    pub fn is_misdated(&self, peer: &PublicKey) -> bool {
         let last = self.knowledge.refusals.last(peer);
         last.is_some_and(|it| matches!(it.reason, Refusal::Expired | Refusal::FutureDated))
     }

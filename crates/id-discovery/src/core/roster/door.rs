@@ -64,7 +64,14 @@ impl Roster {
         now: u64,
     ) -> bool {
         records.retain(|it| self.judge(it, via, now).is_ok());
-        self.merge(records, now)
+        let is_attested =
+            matches!(via, Via::Pull(peer, _) if self.0.state.names.is_permanent(peer));
+        let pulled = is_attested.then(|| records.clone());
+        let has_changed = self.merge(records, now);
+        if let Some(pulled) = pulled {
+            self.attest(pulled, now);
+        }
+        has_changed
     }
 
     /// Admits `caller` by its join, or says why not.

@@ -23,6 +23,7 @@ pub(in crate::services) fn member(seed: u8, name: &str, invitation: &str) -> Ide
         is_vouched: true,
         invitation: text(invitation),
         is_on_roster: true,
+        is_entitled: true,
     }
 }
 
@@ -36,6 +37,18 @@ fn roster_rule_denotes_only_current_members() {
     assert_eq!([allows(1, NOW + 60), allows(2, NOW)], [true; 2]);
     assert_eq!([allows(2, NOW + 60), allows(3, NOW)], [false; 2]);
     assert_eq!((rule[0].to_string(), unmatched(None, &rule, NOW).len()), ("@*".to_owned(), 1));
+}
+
+#[test]
+fn only_a_star_admits_nodes_off_the_roster() {
+    let mut office = Office::new();
+    office.join(2, None, None, Some(60));
+    let callers = [(1, NOW + 60), (2, NOW), (2, NOW + 60), (3, NOW)];
+    let callers = callers.map(|(n, now)| Identity::in_roster(&office.roster, key(n).public(), now));
+    let any = ["*".parse().unwrap()];
+    assert_eq!(callers.each_ref().map(|it| it.is_among(&[])), [true, true, false, false]);
+    assert_eq!(callers.each_ref().map(|it| it.is_among(&any)), [true; 4]);
+    assert_eq!((any[0].to_string(), unmatched(None, &any, NOW).len()), ("*".to_owned(), 0));
 }
 
 fn key(seed: u8) -> SecretKey {

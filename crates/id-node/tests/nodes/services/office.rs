@@ -32,8 +32,17 @@ pub(super) struct Port {
 impl Host {
     /// Starts a node, and waits until it and `peers` know each other.
     pub(crate) async fn start(lab: &Lab, specs: &[String], peers: &[&Node]) -> Self {
-        let user = SecretKey::generate();
-        let (config, secrets) = (fast(private("ours")), SecretSettings::of(private("ours")));
+        Self::start_in(lab, SecretSettings::of(private("ours")), specs, peers).await
+    }
+
+    /// Like [`Self::start`], in the network of `secrets`.
+    pub(super) async fn start_in(
+        lab: &Lab,
+        secrets: SecretSettings,
+        specs: &[String],
+        peers: &[&Node],
+    ) -> Self {
+        let (user, config) = (SecretKey::generate(), fast(secrets.network.clone()));
         let (endpoint, config) = (lab.endpoint().await, through(peers, config));
         let (declared, hosts) = (declare(specs, &user), HostConfig::default());
         let start = Node::spawn_with_services(endpoint, config, declared, secrets, hosts);

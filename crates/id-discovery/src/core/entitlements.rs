@@ -1,0 +1,60 @@
+//! Decides which holders of the secret are entitled to services: to use those without an access
+//! rule, and to be chosen as their hosts.
+
+use id_proto::{iroh_base::PublicKey, limits::MAX_CLOCK_SKEW};
+
+use super::{keyring::Secrets, roster::Roster, trust::Peers};
+
+/// A snapshot of the nodes that are entitled to services. The default is that of a network without
+/// a roster, in which every holder of the secret is.
+#[derive(Debug, Clone, Default)]
+pub struct Entitlements {
+    roster: Option<Roster>,
+    has_lost_roster: bool,
+    /// The Unix time in seconds.
+    now: u64,
+    /// The roster by a permanent member's clock, and a time on that clock.
+    attested: Option<(Roster, u64)>,
+}
+
+impl Entitlements {
+    pub(crate) fn of(secrets: &Secrets, peers: &impl Peers, now: u64) -> Self {
+        let has_same_time = |peer: PublicKey| {
+            peers.sighting(&peer).is_some_and(|it| {
+                it.signed_at.abs_diff(now) <= (it.lifetime + MAX_CLOCK_SKEW).as_secs()
+            })
+        };
+        // The other member's clock may be the wrong one, so it counts only if no peer confirms
+        // this node's.
+        let is_in_doubt =
+            |it: &&Roster| it.attested_at().is_some() && !peers.present().any(has_same_time);
+        Self {
+            roster: secrets.roster().cloned(),
+            has_lost_roster: secrets.has_lost_roster(),
+            now,
+            attested: secrets.roster().filter(is_in_doubt).and_then(|it| it.attested(now)),
+        }
+    }
+
+    /// Returns the node's own roster.
+    pub fn roster(&self) -> Option<&Roster> {
+        self.roster.as_ref()
+    }
+
+    /// Returns whether the node waits for a copy of its damaged roster. No node is entitled then.
+    pub fn has_lost_roster(&self) -> bool {
+        self.has_lost_roster
+    }
+
+    /// Returns a roster that has `node` as a member, and the Unix time at which it does.
+    pub fn listing(&self, node: &PublicKey) -> Option<(&Roster, u64)> {
+        let own = self.roster.as_ref().map(|it| (it, self.now));
+        let attested = self.attested.as_ref().map(|(roster, time)| (roster, *time));
+        own.into_iter().chain(attested).find(|(roster, time)| roster.member(node, *time).is_some())
+    }
+
+    /// Returns whether `node` is entitled, given that it holds the secret.
+    pub fn includes(&self, node: &PublicKey) -> bool {
+        self.listing(node).is_some() || self.roster.is_none() && !self.has_lost_roster
+    }
+}
