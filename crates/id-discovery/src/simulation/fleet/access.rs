@@ -8,6 +8,7 @@
 
 mod auditor;
 mod model;
+mod resources;
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
@@ -544,8 +545,9 @@ fn run(seeds: Range<u64>) {
     }
     crate::simulation::tests::report(&format!("{total:?}"));
     assert!(failed.is_empty(), "{} histories differ from the model: {failed:?}", failed.len());
-    let Coverage { revoked, lapsed, members, beyond_invitation, .. } = total;
-    assert!([revoked, lapsed, members, beyond_invitation].iter().all(|n| *n > 0), "{total:?}");
+    let Coverage { revoked, lapsed, members, beyond_invitation, withheld, granted, .. } = total;
+    let counts = [revoked, lapsed, members, beyond_invitation, withheld, granted];
+    assert!(counts.iter().all(|n| *n > 0), "{total:?}");
 }
 
 #[test]

@@ -12,7 +12,8 @@ use id_proto::{
 
 use super::{
     N_OPERATORS,
-    model::{Facts, LEASE, Limit, Model, Order, Verdict},
+    model::{Facts, LEASE, Limit, Model, Order, Resource, Verdict},
+    resources::{entitlements, grants},
 };
 use crate::{
     core::{keyring::Secrets, roster::Roster},
@@ -29,6 +30,10 @@ pub(super) struct Coverage {
     pub(super) lapsed: usize,
     pub(super) members: usize,
     pub(super) beyond_invitation: usize,
+    /// Services that were withheld from a holder of the secret.
+    pub(super) withheld: usize,
+    /// Services and files that an entitled machine got.
+    pub(super) granted: usize,
     pub(super) limits: BTreeMap<Limit, usize>,
 }
 
@@ -38,6 +43,8 @@ impl Coverage {
         self.lapsed += other.lapsed;
         self.members += other.members;
         self.beyond_invitation += other.beyond_invitation;
+        self.withheld += other.withheld;
+        self.granted += other.granted;
         other.limits.into_iter().for_each(|(limit, n)| *self.limits.entry(limit).or_default() += n);
     }
 }
@@ -122,6 +129,19 @@ impl Auditor {
         }
     }
 
+    /// Checks that a node gives `machine` nothing that the model withholds.
+    fn check_withheld(&mut self, world: &World, at: usize, machine: usize) {
+        for resource in [Resource::Service, Resource::Files] {
+            if self.model.withholds(at, machine, resource) && grants(world, at, machine, resource) {
+                world.fail(format_args!("{at} grants {resource:?} to the barred {machine}"));
+            }
+        }
+        self.coverage.withheld += usize::from(
+            self.model.withholds(at, machine, Resource::Service)
+                && grants(world, at, machine, Resource::Files),
+        );
+    }
+
     /// Checks the members that have been undisturbed for `ADMISSION_SECS`.
     pub(super) fn check_members(&mut self, world: &World) {
         let is_sound = |at: &usize| {
@@ -182,12 +202,26 @@ impl Auditor {
         if !theirs.is_listed(&world.id(machine), world.now.as_secs()) {
             world.fail(format_args!("{host} does not list the entitled {machine}"));
         }
+        if !entitlements(world, host).includes(&world.id(machine)) {
+            world.fail(format_args!("{host} closes its services to the entitled {machine}"));
+        }
         // Only an operator can merge keyrings that conflict.
         if host < N_OPERATORS
             && (own.wanted().used.tag() != theirs.wanted().used.tag()
                 || !world.present(host).contains(&machine))
         {
             world.fail(format_args!("the entitled {machine} lacks the secret of {host}"));
+        }
+        // An operator that cannot replace a compromised secret serves only ids on the roster.
+        if host < N_OPERATORS && theirs.unfinished().is_empty() {
+            for resource in [Resource::Service, Resource::Files] {
+                if !grants(world, host, machine, resource) {
+                    world.fail(format_args!(
+                        "{host} refuses {resource:?} to the entitled {machine}"
+                    ));
+                }
+                self.coverage.granted += 1;
+            }
         }
     }
 }
@@ -207,6 +241,7 @@ impl Observer for Auditor {
         for machine in
             (0..world.machines.len()).filter(|it| *it != at && world.machines[*it].disk.is_some())
         {
+            self.check_withheld(world, at, machine);
             let is_listed = process.secrets.is_listed(&world.id(machine), world.unix(at));
             if self.model.saved[at].contains(&Order::Machine(machine)) {
                 self.check_revoked(world, at, machine);

@@ -27,6 +27,15 @@ pub(super) enum Verdict {
     Either(Limit),
 }
 
+/// What a machine asks of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resource {
+    /// A service without `allow`. The same rule decides whether the node chooses it as a host.
+    Service,
+    /// The node's files, for which `id-cli` dials under a new id.
+    Files,
+}
+
 /// The documented limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Limit {
@@ -173,6 +182,15 @@ impl Model {
     pub(super) fn bars(&self, node: usize, machine: usize) -> bool {
         let Verdict::Barred(one, other) = self.verdict(machine) else { return false };
         one.iter().chain(&other).all(|it| self.saved[node].contains(it))
+    }
+
+    /// Returns whether `node` must withhold `resource` from `machine`. Services end with
+    /// membership. Files end only with the secret, which a revocation replaces.
+    pub(super) fn withholds(&self, node: usize, machine: usize, resource: Resource) -> bool {
+        match resource {
+            Resource::Service => self.bars(node, machine),
+            Resource::Files => self.saved[node].contains(&Order::Machine(machine)),
+        }
     }
 
     /// Records that the time is `now`. The `facts` have held since the last call, or begin now.
