@@ -24,10 +24,13 @@ impl Entitlements {
                 it.signed_at.abs_diff(now) <= (it.lifetime + MAX_CLOCK_SKEW).as_secs()
             })
         };
-        // The other member's clock may be the wrong one, so it counts only if no peer confirms
-        // this node's.
-        let is_in_doubt =
-            |it: &&Roster| it.attested_at().is_some() && !peers.present().any(has_same_time);
+        // The other member's clock may be the wrong one, so it counts only while this node is
+        // connected, and no peer confirms its time.
+        let is_in_doubt = |it: &&Roster| {
+            it.attested_at().is_some()
+                && !peers.is_isolated()
+                && !peers.present().any(has_same_time)
+        };
         Self {
             roster: secrets.roster().cloned(),
             has_lost_roster: secrets.has_lost_roster(),

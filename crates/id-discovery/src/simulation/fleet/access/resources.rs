@@ -111,8 +111,8 @@ fn wrong_clock_of_a_peer_revives_no_lease() {
         history
             .fleet
             .handle(HOST, Input::Hint(KeyringHint::Elsewhere(history.fleet.id(HUB).into())));
-        history.wait(1);
-        assert!(history.fleet.secrets(HOST).unwrap().roster().unwrap().attested_at().is_some());
+        let attested_at = |it: &World| it.secrets(HOST)?.roster()?.attested_at();
+        assert!(history.fleet.run_until(CALL_TIMEOUT, |it| attested_at(it).is_some()));
         assert!(!grants(&history.fleet, HOST, WORKER, Resource::Service));
     }
 }
