@@ -56,6 +56,11 @@ impl Extras {
         Self::of_announcements(announcements)
     }
 
+    /// Returns whether a present peer is known not to be on the network's roster.
+    pub fn is_unlisted(&self, node_id: &str) -> bool {
+        self.unlisted.contains(node_id)
+    }
+
     /// Collects the tags from announcements.
     pub fn of_announcements<'a>(
         announcements: impl IntoIterator<Item = &'a SignedAnnouncement>,

@@ -47,6 +47,7 @@ impl<'a> Services<'a> {
         let on = |node_id: &'a str, host: &'a Option<String>, offers: Vec<(Offer, bool)>| {
             let host = host.as_deref();
             offers.into_iter().map(move |(Offer { name, port, health }, is_unchecked)| {
+                let health = if extras.is_unlisted(node_id) { Health::Unreachable } else { health };
                 (name, Instance { node_id, host, port, health, is_unchecked, error: None })
             })
         };
