@@ -89,6 +89,8 @@ pub(crate) struct Trust<R> {
     restrictions: Option<Restrictions>,
     /// The topics of the last [`Output::Follow`], which the node may not have entered yet.
     followed: Vec<NetworkTag>,
+    /// The topics in which any holder of the secret was served after the last input.
+    open: BTreeSet<NetworkTag>,
     /// The secrets that the node announces as unsaved.
     unsaved: BTreeSet<NetworkTag>,
     switch: Option<PendingSwitch<R>>,
@@ -169,6 +171,7 @@ impl<R> Trust<R> {
             warnings: Warnings::default(),
             restrictions: None,
             followed: Vec::new(),
+            open: BTreeSet::new(),
             unsaved: BTreeSet::new(),
             switch: None,
             reviewed_at: Duration::ZERO,
@@ -267,6 +270,7 @@ impl<R> Trust<R> {
             self.request_if_due(at);
             self.forget_expired(at);
             self.switch_if_due(at.now.mono);
+            self.review_passes(at.joined);
         }
         if self.saves.due().is_some_and(|due| at.now.mono >= due) {
             self.secrets.begin_save();
@@ -437,6 +441,19 @@ impl<R> Trust<R> {
         let earlier = before.keyring.as_ref().filter(|_| before.summary.roster.is_none());
         let warnings = self.warnings.after_change(&self.secrets, earlier, now);
         self.outputs.extend(warnings.into_iter().map(Output::Warn));
+    }
+
+    /// Withdraws the passes once a topic stops serving the holders of its secret. The topic of a
+    /// removed secret issues passes until the node has left it.
+    fn review_passes(&mut self, joined: &[NetworkTag]) {
+        let is_open = |tag: &NetworkTag| {
+            self.restrictions.as_ref().is_none_or(|it| !it.confined.contains(tag))
+        };
+        let open: BTreeSet<_> = joined.iter().copied().filter(is_open).collect();
+        if !self.open.is_subset(&open) {
+            self.outputs.push_back(Output::WithdrawPasses);
+        }
+        self.open = open;
     }
 
     /// Requests a save, and returns the switch that waits for it.

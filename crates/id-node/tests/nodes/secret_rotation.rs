@@ -12,7 +12,7 @@ use id_node::{
             Exclusion, Network, SecretChange, Tags, iroh_base::PublicKey, roster::RosterChange,
         },
     },
-    iroh::{Endpoint, SecretKey, address_lookup::memory::MemoryLookup},
+    iroh::{Endpoint, SecretKey, address_lookup::memory::MemoryLookup, endpoint::Connection},
 };
 
 use crate::lab::{Lab, all_know_all, awaited, knows, lab, private, through, until};
@@ -55,6 +55,16 @@ async fn are_in(nodes: &[&Node], networks: &[&Network]) {
         };
         awaited("the node is in the right networks", arrived).await;
     }
+}
+
+/// Returns a connection on which the file protocol of `node` has served `by`.
+async fn file_connection(by: &Endpoint, node: &Node) -> Connection {
+    let files = by.connect(node.endpoint().addr(), iroh_blobs::ALPN).await.unwrap();
+    let request = iroh_blobs::protocol::ObserveRequest::new(iroh_blobs::Hash::new("payroll"));
+    let store = iroh_blobs::store::mem::MemStore::new();
+    let mut updates = Box::pin(store.remote().observe(files.clone(), request));
+    awaited("the file protocol serves", updates.next()).await.unwrap().unwrap();
+    files
 }
 
 #[tokio::test]
@@ -199,13 +209,7 @@ async fn revocation_closes_open_connections_of_any_id() {
             let client = Client::new(by.clone()).with_network(private("old"));
             let session = client.connect(second.endpoint().addr()).await.unwrap();
             awaited("a status", session.status()).await.unwrap();
-            let files = by.connect(second.endpoint().addr(), iroh_blobs::ALPN).await.unwrap();
-            let request =
-                iroh_blobs::protocol::ObserveRequest::new(iroh_blobs::Hash::new("payroll"));
-            let store = iroh_blobs::store::mem::MemStore::new();
-            let mut updates = Box::pin(store.remote().observe(files.clone(), request));
-            awaited("the file protocol serves", updates.next()).await.unwrap().unwrap();
-            connections.push(files);
+            connections.push(file_connection(by, second).await);
             sessions.push(session);
         }
         let revoke = RosterChange::Revoke { keys: vec![stolen.id()], with_members: false };
@@ -215,6 +219,36 @@ async fn revocation_closes_open_connections_of_any_id() {
             assert!(reason.to_string().contains("not a"), "{reason}");
             assert!(awaited("a refusal", session.status()).await.is_err());
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn removal_of_a_secret_ends_its_transfers() {
+    lab(async |lab| {
+        let home = tempfile::tempdir().unwrap();
+        let key: SecretKey = DataDir::open(home.path()).unwrap().make_operator_key().unwrap();
+        let node = member(lab, home.path(), key.public(), &[]).await;
+        let (operator, reader) = (lab.endpoint_of(key).await, lab.endpoint().await);
+        let transfer = async |network: &Network| {
+            let client = Client::new(reader.clone()).with_network(network.clone());
+            awaited("a pass", client.status(node.endpoint().addr())).await.unwrap();
+            file_connection(&reader, &node).await
+        };
+        let files = transfer(&private("old")).await;
+        let old = change(&operator, &node, &private("old"), SecretChange::Add(None)).await;
+        let new = change(&operator, &node, &old, SecretChange::Use).await;
+        // The first pass is still valid.
+        file_connection(&reader, &node).await;
+        assert_eq!(files.close_reason(), None);
+
+        let new = change(&operator, &node, &new, SecretChange::Remove).await;
+        let reason = awaited("the file connection is closed", files.closed()).await;
+        assert!(reason.to_string().contains("not a"), "{reason}");
+        let again = reader.connect(node.endpoint().addr(), iroh_blobs::ALPN).await.unwrap();
+        let reason = awaited("the pass is withdrawn", again.closed()).await;
+        assert!(reason.to_string().contains("not a"), "{reason}");
+        transfer(&new).await;
     })
     .await;
 }

@@ -134,7 +134,7 @@ pub(crate) enum Output<R> {
     Publish(Arc<Secrets>),
     /// Apply these revocations and reserved names.
     Restrict(Box<Restrictions>),
-    /// Withdraw the passes with which callers finish their transfers after a change of the secret.
+    /// Withdraw the passes with which callers transfer files, and close their connections.
     WithdrawPasses,
     /// Report that the secrets have changed.
     Switching {

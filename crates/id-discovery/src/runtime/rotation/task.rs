@@ -82,6 +82,7 @@ impl RotationTask {
         mut hints: mpsc::Receiver<KeyringHint>,
     ) {
         let (mut views, clock) = (self.parts.node.watch(), self.parts.host.clock);
+        let mut served = self.parts.node.served.clone();
         let remembered = self.remembered_in(&self.trust.secrets().wanted().used);
         let mut input = Input::Start { remembered: remembered.await, seed: rand::random() };
         while !matches!(input, Input::Stop) {
@@ -106,6 +107,7 @@ impl RotationTask {
                 }
                 Some(Ok(nodes)) = self.search.join_next() => Input::Found(nodes),
                 changed = views.changed() => changed.map_or(Input::Stop, |()| Input::Tick),
+                Ok(()) = served.changed() => Input::Tick,
                 () = sleep_until(at.into()), if due.is_some() => Input::Tick,
             };
         }
