@@ -33,7 +33,8 @@ Examples:
   id-cli revoke --invitation web --with-members
 
 A revocation is permanent, and replaces the network's secret. The node completes it even if this
-command is interrupted.
+command is interrupted. Closing a reusable invitation and keeping its members needs a node that is
+in touch with the network.
 Exit codes: 0 in force on all live members, 3 not yet.";
 
 const OPERATORS_EXAMPLES: &str = "\

@@ -7,13 +7,14 @@ use std::{
 
 use anyhow::Result;
 use id_client::id_proto::{iroh_base::PublicKey, roster::RosterChange};
-use id_node::roster::{InviteState, Roster};
+use id_node::roster::{InviteState, Roster, RosterRefusal};
+use tokio::time::{Instant, sleep};
 
 use super::{ambiguous, listing::invitation_label};
 use crate::{
     cli::RevokeArgs,
     clock::unix_now,
-    commands::operator::{Operator, Secrets, confirm, ids},
+    commands::operator::{Operator, POLL_INTERVAL, Secrets, confirm, ids},
     exit::{CliError, Exit},
     known::is_called,
     stderr,
@@ -114,7 +115,7 @@ async fn revoke(
     if must_confirm && !is_repeated {
         confirm(&format!("Revoke {labels} permanently?"))?;
     }
-    operator.change_roster(&change).await?;
+    submit(operator, &change).await?;
     stderr::note(&format!("{}revoked: {labels}", if is_repeated { "already " } else { "" }));
     report_closing(operator.roster()?);
     for key in &keys {
@@ -131,6 +132,26 @@ async fn revoke(
         }
     }
     finish(operator, &before).await
+}
+
+/// Requests a revocation. Repeats the request until the timeout if the node lacks a current roster
+/// for it, as it does for a moment after its start.
+async fn submit(operator: &mut Operator, change: &RosterChange) -> Result<(), CliError> {
+    let (deadline, outdated) =
+        (Instant::now() + operator.timeout, RosterRefusal::Outdated.to_string());
+    loop {
+        match operator.change_roster(change).await {
+            Err(error) if error.message.contains(&outdated) => {}
+            result => return result,
+        }
+        if Instant::now() >= deadline {
+            return Err(CliError::failure(format!("nothing is changed: {outdated}")).with_hint(
+                "repeat this once `id-cli members` lists most members as up, or remove the \
+                 invitation's members too with --with-members",
+            ));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Names what a revocation of `keys` affects besides them.
@@ -179,7 +200,7 @@ fn report_closing(roster: &Roster) {
     if !labels.is_empty() {
         stderr::note(&format!(
             "this machine's roster may be outdated. Once an operator has a current one, it closes these \
-             invitations, keeps their members, and replaces the secret: {}",
+             invitations, keeps the members that it knows, and replaces the secret: {}",
             labels.join(", ")
         ));
     }
