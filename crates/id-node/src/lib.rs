@@ -76,8 +76,8 @@ pub use id_discovery::daemon::SecretSettings;
 #[doc(hidden)]
 pub mod roster {
     pub use id_discovery::daemon::{
-        Expiring, Former, Invite, InviteState, Member, Removal, Roster, RosterRefusal,
-        enrolment::Stored, name_key,
+        Expiring, Former, Invite, InviteState, Member, RekeyPlan, Removal, Roster, RosterRefusal,
+        enrolment::Stored, name_key, rekey_plan,
     };
 }
 

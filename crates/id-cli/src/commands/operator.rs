@@ -21,7 +21,7 @@ use id_client::{
 };
 use id_node::{
     data_dir,
-    roster::{Roster, Stored},
+    roster::{RekeyPlan, Roster, Stored, rekey_plan},
     settings::running_text,
 };
 use tokio::time::{Instant, timeout_at};
@@ -116,6 +116,11 @@ impl Operator {
     /// expired leases.
     pub(crate) fn saved_roster(&self) -> Option<Roster> {
         self.local.roster()
+    }
+
+    /// Returns the node's saved plan for automatic changes of the secret.
+    pub(crate) fn rekey_plan(&self) -> RekeyPlan {
+        self.local.data_dir().map(rekey_plan).unwrap_or_default()
     }
 
     /// Returns the relays of the local node.

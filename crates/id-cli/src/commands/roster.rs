@@ -55,7 +55,12 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
                 notices::warn_of_expiry(operator.roster()?);
                 if let Some(saved) = operator.saved_roster() {
                     let is_in_touch = presence.is_complete() && listing.n_up() > 1;
-                    notices::warn_of_former_members(&saved, &secrets, is_in_touch);
+                    notices::warn_of_former_members(
+                        &saved,
+                        &operator.rekey_plan(),
+                        &secrets,
+                        is_in_touch,
+                    );
                 }
                 let unfinished = listing.report_unfinished();
                 let doubt = presence.report_doubt().filter(|_| unfinished == Exit::Ok);

@@ -50,6 +50,13 @@ pub(crate) async fn run(args: TicketArgs, ctx: &CommandContext) -> Result<Exit> 
     if ticket.invitation.is_some() {
         stderr::warning("this ticket contains the secret: anyone who has it can join");
     }
+    let roster = ask.network.is_private().then(|| ctx.local().roster()).flatten();
+    if roster.is_some_and(|it| it.topic() == ask.network.topic()) {
+        stderr::note(
+            "the ticket works until the secret changes, which happens by itself when a former member \
+             holds it; for lasting access, use `id-cli invite`",
+        );
+    }
     Ok(Exit::Ok)
 }
 

@@ -27,6 +27,7 @@ pub mod daemon {
                 Expiring, Former, Invite, InviteState, Member, Removal, Roster, RosterRefusal,
                 name_key,
             },
+            trust::RekeyPlan,
         },
         net::{
             advertise::MAX_ADVERTISED,
@@ -45,6 +46,7 @@ pub mod daemon {
             gate::Gate,
             rotation::{NetworkChanges, Reader, SecretSettings, enrolment},
         },
+        store::data_dir::rekey::rekey_plan,
     };
 
     /// The package version and, if known, the source commit: `0.1.1+05d117e`.

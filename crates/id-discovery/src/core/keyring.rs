@@ -330,6 +330,11 @@ impl Secrets {
         self.keyring.as_ref()
     }
 
+    /// Returns the networks of the keyring's secrets, the oldest first.
+    pub(crate) fn networks(&self) -> &[(Network, SecretState)] {
+        &self.networks
+    }
+
     #[cfg(test)]
     pub(crate) fn rivals(&self) -> &[SignedKeyring] {
         &self.rivals
@@ -360,6 +365,10 @@ impl Secrets {
     /// Records whether the roster is current. Returns whether [`Self::settle`] may have new work.
     pub(crate) fn set_currency(&mut self, currency: Currency) -> bool {
         std::mem::replace(&mut self.currency, currency) != currency && currency == Currency::Current
+    }
+
+    pub(crate) fn is_current(&self) -> bool {
+        self.currency == Currency::Current
     }
 
     pub(crate) fn lacks_roster(&self) -> bool {

@@ -18,6 +18,7 @@ mod interface;
 mod leases;
 pub(crate) mod links;
 mod peers;
+mod rekey;
 mod saves;
 mod schedule;
 mod syncer;
@@ -45,11 +46,12 @@ pub(crate) use self::{
     peers::Peers,
     warnings::Warning,
 };
-pub use self::{files::KeptKeyring, interface::SecretSettings};
+pub use self::{files::KeptKeyring, interface::SecretSettings, rekey::RekeyPlan};
 use self::{
     files::{MAX_TRUSTED, Written},
     freshness::REVIEW_INTERVAL,
     leases::Leases,
+    rekey::{Decision, Rekey},
     saves::Saves,
     syncer::Syncer,
     warnings::Warnings,
@@ -83,6 +85,7 @@ pub(crate) struct Trust<R> {
     syncer: Syncer,
     saves: Saves<R>,
     warnings: Warnings,
+    rekey: Rekey,
     /// The state at the last commit.
     applied: Applied,
     /// The restrictions that were last emitted.
@@ -153,14 +156,14 @@ impl<R> Trust<R> {
     pub(crate) fn new(setup: Setup, files: Files) -> Self {
         let Setup { keys, role, settings, fresh_secret } = setup;
         let (kept, saved_network) = (files.kept.clone(), files.used.as_ref().map(Network::tag));
-        let is_stale = files.is_stale;
+        let (is_stale, plan) = (files.is_stale, files.rekey.clone());
         let secrets = files.resume(keys.identity.public(), &settings);
         // Operators that were saved for another network are not trusted in this one. The file that
         // lists them is kept, in case the new settings are a mistake.
         let is_same = kept.network.is_none_or(|network| secrets.knows(network));
         let mut trust = Self {
             saved_operators: if is_same { kept.trusted.clone() } else { BTreeSet::new() },
-            saves: Saves::new(Written::new(secrets.roster(), kept, is_stale)),
+            saves: Saves::new(Written::new(secrets.roster(), kept, is_stale, plan.clone())),
             applied: Applied::of(&secrets),
             secrets,
             keys,
@@ -169,6 +172,7 @@ impl<R> Trust<R> {
             fresh_secret,
             syncer: Syncer::new(Vec::new(), 0, Duration::ZERO),
             warnings: Warnings::default(),
+            rekey: Rekey::new(plan),
             restrictions: None,
             followed: Vec::new(),
             open: BTreeSet::new(),
@@ -230,7 +234,8 @@ impl<R> Trust<R> {
         let review = self.secrets.admission().map(|_| self.reviewed_at + REVIEW_INTERVAL);
         let requests = self.syncer.due().filter(|_| self.may_request());
         let switch = self.switch.as_ref().map(|it| it.deadline);
-        [dated, review, requests, switch, self.saves.due()].into_iter().flatten().min()
+        let rekey = self.rekey.due().filter(|_| !self.is_stopping);
+        [dated, review, requests, switch, rekey, self.saves.due()].into_iter().flatten().min()
     }
 
     /// Handles an input, and then does all work that is due.
@@ -274,7 +279,7 @@ impl<R> Trust<R> {
         }
         if self.saves.due().is_some_and(|due| at.now.mono >= due) {
             self.secrets.begin_save();
-            let save = self.saves.begin(&self.secrets, &self.saved_operators);
+            let save = self.saves.begin(&self.secrets, &self.saved_operators, &self.rekey.plan);
             self.outputs.push_back(Output::Save(save));
         }
     }
@@ -406,6 +411,27 @@ impl<R> Trust<R> {
         let is_due = self.secrets.next_due(at.now.unix).is_some_and(|due| at.now.unix >= due);
         if self.may_request() && self.syncer.review(&mut self.secrets, at.peers, at.now) || is_due {
             self.commit(None, at);
+        }
+        self.rekey_if_due(at);
+    }
+
+    /// Replaces a secret that a former member holds, or gives notice of that.
+    fn rekey_if_due(&mut self, at: &Surroundings<'_, impl Peers>) {
+        let before = self.rekey.plan.clone();
+        match self.rekey.review(&self.secrets, self.settings.rekey_notice, at) {
+            Some(Decision::Warn { n_holders, secs_left }) => {
+                self.warn_once([Warning::RekeyPlanned { n_holders, secs_left }]);
+            }
+            Some(Decision::Replace { n_holders }) => {
+                // After a refusal, the next review gives notice again.
+                let result = self.secrets.rekey(&self.keys, (self.fresh_secret)(), at.now.unix);
+                self.warn_once(result.ok().map(|()| Warning::Rekeyed { n_holders }));
+                self.commit(None, at);
+            }
+            None => {}
+        }
+        if self.rekey.plan != before {
+            self.saves.request();
         }
     }
 

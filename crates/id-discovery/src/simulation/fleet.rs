@@ -12,8 +12,10 @@
 //!
 //! [`access`] compares fleets with an independent model of who is entitled. [`operators`] has
 //! operators that remove each other, and networks without a roster. [`years`] has long absences.
+//! [`autoscaling`] counts the automatic changes of the secret.
 
 mod access;
+mod autoscaling;
 mod calls;
 mod links;
 mod machine;
@@ -40,7 +42,7 @@ use self::machine::Machine;
 use super::stand_ins::Disk;
 use crate::core::{
     keyring::{Refusal, Secrets},
-    trust::{Call, Change, Exchange, Input, Reply, Save},
+    trust::{Call, Change, Exchange, Input, Reply, Save, Warning},
 };
 
 /// The true Unix time at which a history begins.
@@ -74,6 +76,8 @@ struct World {
     has_mdns: bool,
     /// What has happened so far, for the report of a failure.
     story: Vec<String>,
+    /// The warnings so far, each with its machine and the true time.
+    warnings: Vec<(usize, Duration, Warning)>,
 }
 
 impl World {
@@ -213,7 +217,8 @@ impl<O: Observer> Fleet<O> {
     /// Returns `n` machines without a data directory.
     fn new(seed: u64, n: usize, observer: O) -> Self {
         let (rng, machines) = (StdRng::seed_from_u64(seed), (0..n).map(Machine::new).collect());
-        let world = World { seed, rng, now: START, machines, has_mdns: false, story: Vec::new() };
+        let (story, warnings) = Default::default();
+        let world = World { seed, rng, now: START, machines, has_mdns: false, story, warnings };
         let (events, n_tickets, joins, answers, relink_at) = Default::default();
         Self { world, observer, events, n_tickets, joins, answers, relink_at }
     }

@@ -9,7 +9,7 @@ use crate::{
     core::{
         keyring::{Admission, Caller, Refusal, Secrets},
         roster::Roster,
-        trust::{Files, KeptKeyring, Save, Saved, Write},
+        trust::{Files, KeptKeyring, RekeyPlan, Save, Saved, Write},
     },
     store::data_dir::roster,
 };
@@ -23,6 +23,7 @@ pub(super) struct Disk {
     pub(super) is_keyring_damaged: bool,
     pub(super) network: Option<Network>,
     pub(super) admission: Option<Admission>,
+    pub(super) rekey: RekeyPlan,
     behind: BTreeSet<u64>,
     is_stale: bool,
 }
@@ -34,6 +35,7 @@ impl Disk {
             Write::Keyring(kept) => self.kept = kept,
             Write::Network(network) => self.network = Some(*network),
             Write::Admission(admission) => self.admission = Some(admission),
+            Write::Rekey(plan) => self.rekey = plan,
             Write::MarkBehind(version) => _ = self.behind.insert(version),
             Write::UnmarkBehind(version) => _ = self.behind.remove(&version),
             Write::Stale(is_stale) => self.is_stale = is_stale,
@@ -71,6 +73,7 @@ impl Disk {
             admission: self.admission.clone(),
             is_behind: self.behind.contains(&self.kept.version()),
             is_stale: self.is_stale,
+            rekey: self.rekey.clone(),
         }
     }
 }

@@ -297,6 +297,10 @@ table! {
     /// Let these node ids rotate the topic secret (id-cli secret)
     "secret-operator" => secret_operator: List, value("NODE,…"), under(ACCESS), reloads();
 
+    /// Don't replace the secret when a former member holds it
+    /// Otherwise an operator's node does so a day after its warning, which cuts off clients that have only a ticket. Set it on every operator.
+    "keep-secret" => keep_secret: Switch = false, under(ACCESS), reloads();
+
     /// Offer a TCP port to members, such as web=8080; repeatable
     /// Options follow after commas, as in web=8080,check=/healthz: check=tcp|none|/PATH (default tcp), interval=TIME (5s), timeout=TIME (2s), allow=MEMBER|@INVITATION (repeatable; all members), forward=false (only list it). An HTTP check also takes status=CODE[-CODE] (repeatable; 200-299), host=NAME and tls=true. Needs a private network.
     "service" => service: ServiceList, value("NAME=PORT"), under(SERVICES), common(), reloads();

@@ -1,10 +1,10 @@
 //! A private network with an operator's node, and applications in it.
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use id_discovery::{Builder, Connections, DataDir, Discovery, Invitation, daemon::enrolment};
 use id_node::{
-    AccessList, Node, NodeConfig,
+    AccessList, Node, NodeConfig, SecretSettings,
     id_client::{
         Client, Session,
         id_proto::{
@@ -55,6 +55,12 @@ impl Office {
         }
     }
 
+    /// Sets how long the node warns before it replaces the secret by itself.
+    pub(crate) async fn set_rekey_notice(&self, notice: Duration) {
+        let settings = SecretSettings::of(self.network());
+        self.node.set_secrets(SecretSettings { rekey_notice: Some(notice), ..settings }).await;
+    }
+
     /// Returns the network of the secret in use.
     pub(crate) fn network(&self) -> Network {
         self.node.networks().remove(0)
@@ -62,8 +68,17 @@ impl Office {
 
     /// Returns an invitation to the roster, for one node unless it has a lease.
     pub(crate) async fn invite(&self, name: &str, lease_secs: Option<u32>) -> Invitation {
+        self.invite_for(3600, name, lease_secs).await
+    }
+
+    pub(crate) async fn invite_for(
+        &self,
+        valid_secs: u64,
+        name: &str,
+        lease_secs: Option<u32>,
+    ) -> Invitation {
         let (key, name) = (SecretKey::generate(), Some(name.to_owned()));
-        let invite = RosterChange::Invite { key: key.public(), name, valid_secs: 3600, lease_secs };
+        let invite = RosterChange::Invite { key: key.public(), name, valid_secs, lease_secs };
         awaited("the invitation", self.session().await.change_roster(&invite)).await.unwrap();
         let roster = id_node::data_dir::roster(self.home.path(), 0).unwrap().id();
         let invitation = RosterInvitation { roster, key, peers: vec![self.node.endpoint().addr()] };

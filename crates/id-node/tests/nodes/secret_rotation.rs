@@ -1,8 +1,9 @@
 //! Secret rotation in a running network, including the revocation of a member.
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use id_discovery::{Discovery, PeerEvent};
 use id_node::{
     AccessList, BlobStore, Node, NodeConfig, SecretSettings,
     data_dir::DataDir,
@@ -12,11 +13,15 @@ use id_node::{
             Exclusion, Network, SecretChange, Tags, iroh_base::PublicKey, roster::RosterChange,
         },
     },
-    iroh::{Endpoint, SecretKey, address_lookup::memory::MemoryLookup, endpoint::Connection},
+    iroh::{
+        Endpoint, EndpointAddr, SecretKey, address_lookup::memory::MemoryLookup,
+        endpoint::Connection,
+    },
 };
 
 use crate::lab::{Lab, all_know_all, awaited, knows, lab, private, through, until};
 use crate::large_tags::{pod_tags, sees};
+use crate::office::{App, Office};
 
 /// Starts a member with the secret `old` that trusts `operator`.
 async fn member(lab: &Lab, home: &Path, operator: PublicKey, bootstrap: &[&Node]) -> Node {
@@ -58,8 +63,8 @@ async fn are_in(nodes: &[&Node], networks: &[&Network]) {
 }
 
 /// Returns a connection on which the file protocol of `node` has served `by`.
-async fn file_connection(by: &Endpoint, node: &Node) -> Connection {
-    let files = by.connect(node.endpoint().addr(), iroh_blobs::ALPN).await.unwrap();
+async fn file_connection(by: &Endpoint, node: EndpointAddr) -> Connection {
+    let files = by.connect(node, iroh_blobs::ALPN).await.unwrap();
     let request = iroh_blobs::protocol::ObserveRequest::new(iroh_blobs::Hash::new("payroll"));
     let store = iroh_blobs::store::mem::MemStore::new();
     let mut updates = Box::pin(store.remote().observe(files.clone(), request));
@@ -209,7 +214,7 @@ async fn revocation_closes_open_connections_of_any_id() {
             let client = Client::new(by.clone()).with_network(private("old"));
             let session = client.connect(second.endpoint().addr()).await.unwrap();
             awaited("a status", session.status()).await.unwrap();
-            connections.push(file_connection(by, second).await);
+            connections.push(file_connection(by, second.endpoint().addr()).await);
             sessions.push(session);
         }
         let revoke = RosterChange::Revoke { keys: vec![stolen.id()], with_members: false };
@@ -233,13 +238,13 @@ async fn removal_of_a_secret_ends_its_transfers() {
         let transfer = async |network: &Network| {
             let client = Client::new(reader.clone()).with_network(network.clone());
             awaited("a pass", client.status(node.endpoint().addr())).await.unwrap();
-            file_connection(&reader, &node).await
+            file_connection(&reader, node.endpoint().addr()).await
         };
         let files = transfer(&private("old")).await;
         let old = change(&operator, &node, &private("old"), SecretChange::Add(None)).await;
         let new = change(&operator, &node, &old, SecretChange::Use).await;
         // The first pass is still valid.
-        file_connection(&reader, &node).await;
+        file_connection(&reader, node.endpoint().addr()).await;
         assert_eq!(files.close_reason(), None);
 
         let new = change(&operator, &node, &new, SecretChange::Remove).await;
@@ -249,6 +254,56 @@ async fn removal_of_a_secret_ends_its_transfers() {
         let reason = awaited("the pass is withdrawn", again.closed()).await;
         assert!(reason.to_string().contains("not a"), "{reason}");
         transfer(&new).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn stranded_machine_loses_lists_and_files_while_members_keep_them() {
+    lab(async |lab| {
+        let office = Office::with_roster(lab, "office").await;
+        office.set_rekey_notice(Duration::from_secs(2)).await;
+        let invited = async |invitation| Discovery::invited(lab.endpoint().await, invitation);
+        let server = invited(office.invite("server", None).await).await;
+        let mut server =
+            App::start(server.configure(|config| config.blobs = Some(BlobStore::Memory))).await;
+        let worker = App::start(invited(office.invite("worker", Some(3600)).await).await).await;
+        let ends = worker.calls(&mut server).await;
+        let guest = invited(office.invite_for(10, "guest", Some(5)).await).await;
+        let guest = App::start(guest).await;
+        let (old, reader) = (guest.id.networks().remove(0), lab.endpoint().await);
+        let addr = server.id.endpoint().addr();
+        let list = async |network: &Network| {
+            let client = Client::new(reader.clone()).with_network(network.clone());
+            awaited("a response", client.list_peers(addr.clone()).try_collect::<Vec<_>>()).await
+        };
+        list(&old).await.unwrap();
+        let files = file_connection(&reader, addr.clone()).await;
+        let (mut events, guest_id) = (server.id.events(), guest.id.id());
+        guest.stop().await;
+
+        let mut changes = office.node.watch_networks();
+        while office.network().tag() == old.tag() {
+            awaited("the automatic change", changes.next()).await.unwrap();
+        }
+        awaited("the file connection is closed", files.closed()).await;
+        assert!(list(&old).await.is_err());
+        let again = reader.connect(addr.clone(), iroh_blobs::ALPN).await.unwrap();
+        let reason = awaited("the file protocol refuses", again.closed()).await;
+        assert!(reason.to_string().contains("not a"), "{reason}");
+
+        let new = office.network();
+        worker.follows(&new).await;
+        server.follows(&new).await;
+        list(&new).await.unwrap();
+        file_connection(&reader, addr.clone()).await;
+        assert_eq!(ends.map(|end| end.close_reason()), [None, None]);
+        while let Some(Some(event)) = events.next().now_or_never() {
+            if let PeerEvent::Suspect(peer) | PeerEvent::Left(peer) | PeerEvent::Lost(peer) = event
+            {
+                assert_eq!(peer.id, guest_id);
+            }
+        }
     })
     .await;
 }

@@ -119,11 +119,23 @@ impl Secrets {
         // Only the first mark ever adds an exclusion, but each needs a new secret. Running members
         // show by its keyring that they have followed.
         if n_closing(self) > closing_before && self.version() == version {
-            let (signer, mut keyring) = (self.signing_key(keys)?, self.to_unsigned()?);
-            self.replace_secrets(&mut keyring, fresh);
-            self.sign(keyring, &signer, now)?;
+            self.rekey(keys, fresh, now)?;
         }
         Ok(())
+    }
+
+    /// Replaces all secrets by `fresh` in one step. As after a revocation, they count as
+    /// compromised, so their topics serve only members from now on.
+    pub(crate) fn rekey(
+        &mut self,
+        keys: &SigningKeys,
+        fresh: String,
+        now: Duration,
+    ) -> Result<(), Refusal> {
+        let (signer, mut keyring) = (self.signing_key(keys)?, self.to_unsigned()?);
+        keyring.n_stolen = keyring.secrets.len();
+        self.replace_secrets(&mut keyring, fresh);
+        self.sign(keyring, &signer, now)
     }
 
     /// Founds `network` with a roster, in which this node is the only member and has `name`.

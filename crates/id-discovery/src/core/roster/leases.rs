@@ -1,6 +1,10 @@
 //! The leases of ephemeral members, and the invitations on which they depend.
 
-use std::{cmp::Reverse, collections::BTreeMap, fmt};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use id_proto::{
     iroh_base::PublicKey,
@@ -144,6 +148,36 @@ impl Roster {
         keys.filter(move |key| {
             self.invitations().get(key).is_some_and(|it| it.state(now) == InviteState::Open)
         })
+    }
+
+    /// Returns whether this copy has a reusable invitation, or remembers one.
+    pub(crate) fn has_reusable(&self) -> bool {
+        !self.0.state.reusable.is_empty() || self.shelved().next().is_some()
+    }
+
+    /// Returns the nodes whose lease has ended after `since`, and that cannot return by any of their
+    /// invitations, as far as this copy remembers them.
+    pub fn stranded(&self, since: u64, now: u64) -> BTreeSet<PublicKey> {
+        let (mut stranded, mut may_return) = (BTreeSet::new(), BTreeSet::new());
+        for join in self.0.state.leases.values().chain(self.shelved()) {
+            let Some(key) = invitation_in(&join.action) else { continue };
+            let invite = self.invitations().get(&key);
+            let lease = invite.map_or_else(|| self.0.shelf.lease_secs(key), |it| it.lease_secs);
+            let end = join.time.saturating_add(lease.unwrap_or(0).into());
+            // The secret has changed when the invitation began to refuse this node.
+            let is_removed = invite.is_some_and(|it| it.refusal(&join.author).is_some());
+            if invite.is_some_and(|it| it.state(now) == InviteState::Open) {
+                may_return.insert(join.author);
+            } else if since < end && end <= now && !is_removed {
+                stranded.insert(join.author);
+            }
+        }
+        stranded.retain(|node| {
+            !may_return.contains(node)
+                && self.member(node, now).is_none()
+                && !self.former().contains_key(node)
+        });
+        stranded
     }
 
     /// Returns the nodes that are no longer members because their lease has ended, as far as this

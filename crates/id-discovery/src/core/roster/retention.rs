@@ -58,7 +58,7 @@ pub(super) fn prune(
     origin: &Origin,
     state: &Evaluation,
     now: u64,
-    mut on_untimely: impl FnMut(&SignedRecord, Range<u64>),
+    mut on_untimely: impl FnMut(&SignedRecord, Range<u64>, &Evaluation),
 ) -> bool {
     let n_before = records.len();
     let joins = current_joins(records, state, now);
@@ -70,7 +70,7 @@ pub(super) fn prune(
         };
         match validity(record, state).filter(|it| !it.contains(&now)) {
             Some(valid) => {
-                on_untimely(record, valid);
+                on_untimely(record, valid, state);
                 false
             }
             None => has_effect,

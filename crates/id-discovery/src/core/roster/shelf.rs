@@ -4,14 +4,14 @@
 //! They are never sent, and are no part of the digest, so nodes need not agree on them. A node
 //! keeps them because its clock may have been wrong, and to know whose lease has ended.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, ops::Range, sync::Arc};
 
 use id_proto::{
     iroh_base::PublicKey,
     roster::{RecordAction, SignedRecord},
 };
 
-use crate::core::make_room;
+use super::state::Evaluation;
 
 /// Maximum number of records. Origin: a guess; they add up to 70 kB to each write of the roster.
 const MAX_SHELVED: usize = 256;
@@ -28,10 +28,28 @@ struct Shelved {
     record: SignedRecord,
     /// The range of Unix times in which the record belongs in the roster.
     valid: Range<u64>,
+    /// Whether it is the join of a node that stayed a member, such as by another invitation.
+    is_superseded: bool,
+}
+
+impl Shelved {
+    /// Returns the lease, if the record is a reusable invitation.
+    fn lease_secs(&self) -> Option<u32> {
+        match self.record.action {
+            RecordAction::Invite { lease_secs, .. } => lease_secs,
+            _ => None,
+        }
+    }
 }
 
 impl Shelf {
-    pub(super) fn insert(&mut self, record: SignedRecord, valid: Range<u64>, now: u64) {
+    pub(super) fn insert(
+        &mut self,
+        record: SignedRecord,
+        valid: Range<u64>,
+        state: &Evaluation,
+        now: u64,
+    ) {
         let slot = match &record.action {
             RecordAction::Join { voucher, .. } => (voucher.invitation(), Some(record.author)),
             RecordAction::Invite { key, .. } => (*key, None),
@@ -42,13 +60,36 @@ impl Shelf {
         if now >= valid.start && self.0.get(&slot).is_some_and(|it| it.record.time > record.time) {
             return;
         }
-        let all = Arc::make_mut(&mut self.0);
-        // A reusable invitation may still have members of which this node has not heard.
-        let is_reusable = |it: &Shelved| {
-            matches!(it.record.action, RecordAction::Invite { lease_secs: Some(_), .. })
-        };
-        make_room(all, MAX_SHELVED, &slot, |it| (is_reusable(it), it.valid.end));
-        all.insert(slot, Shelved { record, valid });
+        if self.0.len() >= MAX_SHELVED && !self.0.contains_key(&slot) {
+            self.evict();
+        }
+        let member = slot.1.and_then(|user| state.members.get(&user));
+        let is_superseded = now >= valid.end && member.is_some_and(|it| it.is_current(now));
+        Arc::make_mut(&mut self.0).insert(slot, Shelved { record, valid, is_superseded });
+    }
+
+    /// Drops a superseded join, or else the oldest join of the invitation that has the most, so that
+    /// a busy invitation does not erase the former members of another. Single-use invitations count
+    /// as one such group. A reusable invitation goes last, since it may still have members of which
+    /// this node has not heard.
+    fn evict(&mut self) {
+        let group = |(invitation, user): &Slot| user.map(|_| *invitation.as_bytes());
+        let mut sizes: BTreeMap<_, usize> = BTreeMap::new();
+        for (slot, _) in self.0.iter().filter(|(_, it)| it.lease_secs().is_none()) {
+            *sizes.entry(group(slot)).or_default() += 1;
+        }
+        let least = self.0.iter().min_by_key(|(slot, it)| {
+            let size = Reverse(sizes.get(&group(slot)).copied());
+            (it.lease_secs().is_some(), !it.is_superseded, size, it.valid.end)
+        });
+        if let Some(slot) = least.map(|(slot, _)| *slot) {
+            self.take(slot);
+        }
+    }
+
+    /// Returns the lease of the reusable invitation `key`.
+    pub(super) fn lease_secs(&self, key: PublicKey) -> Option<u32> {
+        self.0.get(&(key, None))?.lease_secs()
     }
 
     /// Removes and returns the records that are valid at `now`, with the invitations that they

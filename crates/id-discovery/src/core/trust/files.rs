@@ -9,7 +9,7 @@ use id_proto::{
     roster::{Digest, RosterId, SyncResponse},
 };
 
-use super::SecretSettings;
+use super::{RekeyPlan, SecretSettings};
 use crate::core::{
     keyring::{Admission, PersistedSecrets, Secrets, history::SecretHistory},
     roster::Roster,
@@ -73,6 +73,7 @@ pub(crate) struct Files {
     pub(crate) is_behind: bool,
     /// Whether `used` may be older than a revocation in the roster.
     pub(crate) is_stale: bool,
+    pub(crate) rekey: RekeyPlan,
 }
 
 impl Files {
@@ -142,6 +143,7 @@ pub(crate) enum Write {
     Keyring(KeptKeyring),
     Network(Box<Network>),
     Admission(Admission),
+    Rekey(RekeyPlan),
     /// Records that the saved keyring, which has this version, lacks a revocation. Never fails.
     MarkBehind(u64),
     /// Removes that mark. Never fails.
@@ -204,23 +206,35 @@ pub(super) struct Written {
     /// `None` until this run has saved it.
     admission: Option<Admission>,
     pub(super) kept: KeptKeyring,
+    rekey: RekeyPlan,
 }
 
 impl Written {
     /// `roster` is the saved roster, unless the node has discarded it.
-    pub(super) fn new(roster: Option<&Roster>, kept: KeptKeyring, is_stale: bool) -> Self {
+    pub(super) fn new(
+        roster: Option<&Roster>,
+        kept: KeptKeyring,
+        is_stale: bool,
+        rekey: RekeyPlan,
+    ) -> Self {
         let exclusions = roster.map(|it| it.exclusions().clone()).unwrap_or_default();
-        Self { roster: roster.map(Roster::digest), exclusions, is_stale, admission: None, kept }
+        let roster = roster.map(Roster::digest);
+        Self { roster, exclusions, is_stale, admission: None, kept, rekey }
     }
 
     /// Returns the save of `secrets`. `trusted` are the operators that inviters have named.
-    pub(super) fn save(&self, secrets: &Secrets, trusted: &BTreeSet<PublicKey>) -> Save {
-        self.save_of(Files::with_trusted(secrets, trusted))
+    pub(super) fn save(
+        &self,
+        secrets: &Secrets,
+        trusted: &BTreeSet<PublicKey>,
+        rekey: &RekeyPlan,
+    ) -> Save {
+        self.save_of(Files { rekey: rekey.clone(), ..Files::with_trusted(secrets, trusted) })
     }
 
     /// The roster comes first, because a node must never have saved a secret without the
     /// revocations that preceded it. The network is marked as stale until it has caught up with them.
-    fn save_of(&self, Files { kept, used, roster, admission, .. }: Files) -> Save {
+    fn save_of(&self, Files { kept, used, roster, admission, rekey, .. }: Files) -> Save {
         let version = self.kept.version();
         let behind = (!kept.excluded().is_subset(&self.kept.excluded())).then_some(version);
         let unmark = (kept.keyring != self.kept.keyring).then_some(Write::UnmarkBehind(version));
@@ -238,6 +252,7 @@ impl Written {
             used.map(|it| Write::Network(it.into())),
             (stays_stale != is_stale).then_some(Write::Stale(stays_stale)),
             admission.filter(|it| Some(it) != self.admission.as_ref()).map(Write::Admission),
+            (rekey != self.rekey).then_some(Write::Rekey(rekey)),
         ];
         Save { writes: writes.into_iter().flatten().collect(), behind }
     }
@@ -252,6 +267,7 @@ impl Written {
                 Write::Stale(is_stale) => self.is_stale = *is_stale,
                 Write::Keyring(kept) => self.kept = kept.clone(),
                 Write::Admission(admission) => self.admission = Some(admission.clone()),
+                Write::Rekey(plan) => self.rekey = plan.clone(),
                 Write::Network(_) | Write::MarkBehind(_) | Write::UnmarkBehind(_) => {}
             }
         }
@@ -288,9 +304,10 @@ mod tests {
     fn damaged_keyring_locks_strangers_out_only_if_the_save_of_a_revocation_was_cut_short() {
         let [before, after] = revocation();
         let mut files = Files::of(&before);
-        let written = Written::new(before.roster(), files.kept.clone(), false);
+        let written =
+            Written::new(before.roster(), files.kept.clone(), false, RekeyPlan::default());
         let mut served = Vec::new();
-        for write in written.save(&after, &BTreeSet::new()).writes {
+        for write in written.save(&after, &BTreeSet::new(), &RekeyPlan::default()).writes {
             match write {
                 Write::Roster(roster) => files.roster = Some(roster),
                 Write::Network(network) => files.used = Some(*network),

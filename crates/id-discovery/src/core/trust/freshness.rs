@@ -6,7 +6,13 @@
 
 use std::time::Duration;
 
-use crate::core::{Now, roster::Currency};
+use id_proto::{iroh_base::PublicKey, limits::MAX_CLOCK_SKEW};
+
+use super::Peers;
+use crate::core::{
+    Now,
+    roster::{Currency, Roster},
+};
 
 /// The longest interval between calls of [`Freshness::observe`]. Origin: a node should recover from
 /// a wrong clock within a minute, and this is a third of that.
@@ -25,10 +31,41 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of other members that are present, and of permanent members that are missing.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Attendance {
-    pub(super) n_present: usize,
-    pub(super) n_missing: usize,
+    n_present: usize,
+    n_missing: usize,
     /// Whether one of the missing is an operator that is senior to this node.
-    pub(super) misses_senior: bool,
+    misses_senior: bool,
+}
+
+impl Attendance {
+    /// Counts the members among the `peers` of `me`. `now` is the Unix time in seconds.
+    pub(super) fn of(roster: &Roster, me: &PublicKey, peers: &impl Peers, now: u64) -> Self {
+        let others = || roster.members(now).filter(|(id, _)| *id != me);
+        let is_missing = |id: &PublicKey| peers.sighting(id).is_none() && !peers.is_excused(id);
+        let permanent = others().filter(|(_, member)| member.expires.is_none());
+        // Entries outlast a jump of the clock, but only a member with the same time shows that
+        // this node can tell which invitations have expired.
+        let is_present = |id: &PublicKey| {
+            peers.sighting(id).is_some_and(|it| {
+                it.signed_at.abs_diff(now) <= (it.lifetime + MAX_CLOCK_SKEW).as_secs()
+            })
+        };
+        Self {
+            n_present: others().filter(|(id, _)| is_present(id)).count(),
+            n_missing: permanent.filter(|(id, _)| is_missing(id)).count(),
+            misses_senior: roster.operators().iter().take_while(|it| *it != me).any(is_missing),
+        }
+    }
+
+    fn is_majority(self) -> bool {
+        self.n_present > self.n_missing
+    }
+
+    /// Returns whether the node may decide for the network, once it has waited for the missing
+    /// members.
+    pub(super) fn may_decide(self) -> bool {
+        self.is_majority() || self.n_present > 0 && !self.misses_senior
+    }
 }
 
 #[derive(Debug, Default)]
@@ -67,9 +104,8 @@ impl Freshness {
         now: Duration,
     ) -> Currency {
         if let Some(agreed_at) = self.agreed_at.filter(|_| self.currency != Currency::Current) {
-            let Attendance { n_present, n_missing, misses_senior } = attendance();
-            let has_waited = n_present > 0 && !misses_senior && now >= agreed_at + MAJORITY_TIMEOUT;
-            if n_present > n_missing || has_waited {
+            let (attendance, has_waited) = (attendance(), now >= agreed_at + MAJORITY_TIMEOUT);
+            if attendance.is_majority() || has_waited && attendance.may_decide() {
                 self.currency = Currency::Current;
             }
         }

@@ -1,6 +1,6 @@
 //! The inputs and outputs of [`Trust`](super::Trust).
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_proto::{
     Network, NetworkTag, SecretChange, SyncRequest,
@@ -26,13 +26,20 @@ pub struct SecretSettings {
     pub operators: BTreeSet<PublicKey>,
     /// The peers that invited the node. It trusts the operators that they name.
     pub inviters: BTreeSet<PublicKey>,
+    /// How long an operator's node warns before it replaces a secret that a former member holds.
+    /// With `None`, it keeps that secret.
+    pub rekey_notice: Option<Duration>,
 }
 
 impl SecretSettings {
+    /// The default of [`Self::rekey_notice`]. Origin: an operator reads the log daily.
+    pub const REKEY_NOTICE: Duration = Duration::from_secs(24 * 3600);
+
     /// Returns settings with a single secret and no further operator.
     pub fn of(network: Network) -> Self {
         let (operators, inviters) = (BTreeSet::new(), BTreeSet::new());
-        Self { network, accepted: Vec::new(), operators, inviters }
+        let rekey_notice = Some(Self::REKEY_NOTICE);
+        Self { network, accepted: Vec::new(), operators, inviters, rekey_notice }
     }
 
     pub(super) fn wanted(&self) -> ActiveNetworks {

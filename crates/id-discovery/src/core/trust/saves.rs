@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, mem, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{Reply, Save, Saved, files::Written};
+use super::{RekeyPlan, Reply, Save, Saved, files::Written};
 use crate::core::keyring::Secrets;
 
 /// Delay before retrying a failed save. Origin: a guess; a write to a full disk fails at once.
@@ -69,10 +69,15 @@ impl<R> Saves<R> {
         self.due.filter(|_| self.has_ended(self.n_begun))
     }
 
-    pub(super) fn begin(&mut self, secrets: &Secrets, trusted: &BTreeSet<PublicKey>) -> Save {
+    pub(super) fn begin(
+        &mut self,
+        secrets: &Secrets,
+        trusted: &BTreeSet<PublicKey>,
+        rekey: &RekeyPlan,
+    ) -> Save {
         (self.due, self.covered) = (None, mem::take(&mut self.waiting));
         self.n_begun += 1;
-        self.written.save(secrets, trusted)
+        self.written.save(secrets, trusted, rekey)
     }
 
     /// Records the end of the current save, and returns the responses that it covers.

@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::{
     iroh_base::{EndpointAddr, PublicKey},
-    limits::MAX_CLOCK_SKEW,
     roster::Summary,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
@@ -160,27 +159,7 @@ impl Syncer {
         let is_operator = roster.operators().contains(&me);
         let is_unsure = is_operator && !self.freshness.has_agreed();
         self.recover_while(is_unsure || secrets.needs_sponsor(unix), now.mono);
-        let attendance = || {
-            let others = || roster.members(unix).filter(|(id, _)| **id != me);
-            let is_missing = |id: &PublicKey| peers.sighting(id).is_none() && !peers.is_excused(id);
-            let permanent = others().filter(|(_, member)| member.expires.is_none());
-            // Entries outlast a jump of the clock, but only a member with the same time shows that
-            // this node can tell which invitations have expired.
-            let is_present = |id: &PublicKey| {
-                peers.sighting(id).is_some_and(|it| {
-                    it.signed_at.abs_diff(unix) <= (it.lifetime + MAX_CLOCK_SKEW).as_secs()
-                })
-            };
-            Attendance {
-                n_present: others().filter(|(id, _)| is_present(id)).count(),
-                n_missing: permanent.filter(|(id, _)| is_missing(id)).count(),
-                misses_senior: roster
-                    .operators()
-                    .iter()
-                    .take_while(|it| **it != me)
-                    .any(is_missing),
-            }
-        };
+        let attendance = || Attendance::of(&roster, &me, peers, unix);
         is_operator && secrets.set_currency(self.freshness.currency(attendance, now.mono))
     }
 

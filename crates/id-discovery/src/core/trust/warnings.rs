@@ -24,6 +24,15 @@ pub(crate) enum Warning {
     /// The previous keyring excluded this node, but it is a member of a roster which another
     /// operator has adopted meanwhile.
     ExclusionDropped(PublicKey),
+    /// This node will replace the secret, which this many former members may hold.
+    RekeyPlanned {
+        n_holders: usize,
+        secs_left: u64,
+    },
+    /// It has replaced that secret.
+    Rekeyed {
+        n_holders: usize,
+    },
     /// Saves have begun to fail with this error, or succeed again.
     Save(Option<String>),
 }
@@ -67,7 +76,11 @@ impl Warnings {
             Warning::Untrusted { operator, .. } => *operator.as_bytes(),
             Warning::Expiring(expiring) => *expiring.key.as_bytes(),
             Warning::NotOnRoster => [0; 32],
-            Warning::Filling(_) | Warning::ExclusionDropped(_) | Warning::Save(_) => return true,
+            Warning::Filling(_)
+            | Warning::ExclusionDropped(_)
+            | Warning::RekeyPlanned { .. }
+            | Warning::Rekeyed { .. }
+            | Warning::Save(_) => return true,
         };
         self.subjects.len() < MAX_TRUSTED && self.subjects.insert(subject)
     }

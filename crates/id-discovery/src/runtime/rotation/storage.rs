@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     core::trust::{Files, Write},
-    store::data_dir::{DataDir, DataDirError, admission},
+    store::data_dir::{DataDir, DataDirError, admission, rekey::rekey_plan},
 };
 
 /// Returns the files of the previous run. `now` is the Unix time.
@@ -16,6 +16,7 @@ pub(super) fn load(dir: &DataDir, now: Duration) -> Files {
         admission: admission::read(dir.path()),
         is_behind: dir.is_marked_behind(kept.version()),
         is_stale: dir.is_network_stale(),
+        rekey: rekey_plan(dir.path()),
         kept,
     }
 }
@@ -28,6 +29,7 @@ pub(super) fn write(dir: Option<&DataDir>, write: &Write) -> Result<(), DataDirE
         Write::Keyring(kept) => dir.save_keyring(kept)?,
         Write::Network(network) => _ = dir.save_network(network)?,
         Write::Admission(admission) => dir.save_admission(admission)?,
+        Write::Rekey(plan) => dir.save_rekey_plan(plan)?,
         Write::MarkBehind(version) => dir.mark_behind(*version),
         Write::UnmarkBehind(version) => dir.unmark_behind(*version),
         Write::Stale(is_stale) => dir.set_network_stale(*is_stale),

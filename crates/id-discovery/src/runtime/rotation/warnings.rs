@@ -32,6 +32,17 @@ pub(super) fn log(warning: &Warning) {
         Warning::ExclusionDropped(peer) => {
             warn!(event = "exclusion_dropped", %peer, "the roster admits an excluded node: revoke it");
         }
+        Warning::RekeyPlanned { n_holders, secs_left } => warn!(
+            event = "rekey_planned",
+            former_members = n_holders,
+            hours_left = secs_left.div_ceil(3600),
+            "this node will replace the secret, which former members hold. That cuts off clients and nodes that have only a ticket or the secret: invite them, or set --keep-secret"
+        ),
+        Warning::Rekeyed { n_holders } => warn!(
+            event = "rekeyed",
+            former_members = n_holders,
+            "replaced the secret, which former members held: clients that have only a ticket need a new one"
+        ),
         Warning::Save(Some(error)) => {
             warn!(event = "secrets_unsaved", %error, "cannot save the secrets; retrying");
         }

@@ -37,6 +37,8 @@ pub(super) struct Machine {
     pub(super) trusted: BTreeSet<PublicKey>,
     /// The invitation in its settings.
     pub(super) invitation: Option<RosterInvitation>,
+    /// Whether its settings turn off automatic changes of the secret.
+    pub(super) keeps_secret: bool,
     /// `None` until it is installed.
     pub(super) disk: Option<Disk>,
     pub(super) process: Option<Process>,
@@ -85,6 +87,7 @@ impl Machine {
             configured,
             trusted,
             invitation,
+            keeps_secret: false,
             disk,
             process,
             due,
@@ -127,6 +130,7 @@ impl<O: Observer> Fleet<O> {
             role: Role::Member,
             settings: SecretSettings {
                 operators: machine.trusted.clone(),
+                rekey_notice: (!machine.keeps_secret).then_some(SecretSettings::REKEY_NOTICE),
                 ..SecretSettings::of(network)
             },
             fresh_secret: Box::new(move || format!("{at}:{:08x}", rng.random::<u32>())),
@@ -247,7 +251,8 @@ impl<O: Observer> Fleet<O> {
                 self.index(&peer).map(|it| self.machines[at].known.remove(&it));
             }
             Output::Respond(ticket, reply) => self.on_reply(at, ticket, reply),
-            Output::WithdrawPasses | Output::Switching { .. } | Output::Warn(_) => {}
+            Output::Warn(warning) => self.world.warnings.push((at, self.world.now, warning)),
+            Output::WithdrawPasses | Output::Switching { .. } => {}
         }
     }
 
@@ -273,7 +278,7 @@ impl<O: Observer> Fleet<O> {
 /// A full disk still takes empty files, and a file that does not change is not written.
 fn write(disk: &mut Disk, is_full: bool, write: &Write) -> Result<(), &'static str> {
     let needs_room = match write {
-        Write::Roster(_) | Write::Keyring(_) => true,
+        Write::Roster(_) | Write::Keyring(_) | Write::Rekey(_) => true,
         Write::Network(new) => disk.network.as_ref().is_none_or(|it| it.tag() != new.tag()),
         Write::Admission(new) => disk.admission.as_ref() != Some(new),
         Write::MarkBehind(_) | Write::UnmarkBehind(_) | Write::Stale(_) => false,

@@ -17,7 +17,7 @@ use super::{Answer, Fleet, START, seeds_by_hand};
 use crate::{
     core::{
         roster::{InviteState, Roster, Via},
-        trust::Change,
+        trust::{Change, Warning},
     },
     simulation::stand_ins::{Disk, serve},
     testing::id,
@@ -197,6 +197,7 @@ impl<'a> History<'a> {
         }
         self.coverage.damages += 1;
         let before = self.fleet.secrets(at).unwrap().summary();
+        let n_warnings = self.fleet.warnings.len();
         let damage =
             *[Damage::Roster, Damage::Keyring, Damage::Both].choose(&mut self.fleet.rng).unwrap();
         self.fleet.note(format_args!("{at} loses {damage:?}"));
@@ -212,7 +213,12 @@ impl<'a> History<'a> {
         self.require(!is_served, "rule 3: a damaged node serves no revoked machine", at);
         self.exchange();
         let after = self.fleet.secrets(at).unwrap().summary();
-        let is_whole = (after.roster, after.keyrings) == (before.roster, before.keyrings);
+        // A change of which an operator gave notice a day ago may be due.
+        let is_rekeyed = self.fleet.warnings[n_warnings..]
+            .iter()
+            .any(|it| matches!(it.2, Warning::Rekeyed { .. }));
+        let is_whole =
+            after.roster == before.roster && (after.keyrings == before.keyrings || is_rekeyed);
         self.require(is_whole, "rule 3: damage changes neither the network nor its secret", at);
     }
 
