@@ -27,7 +27,7 @@ POD=id-node-pod-id-node
 # Writes the guide's reusable invitation to the file `invitation`.
 invite_pods() {
     # shellcheck disable=SC2329 # The documented command calls it.
-    (id-cli() { on desk id-cli "$@"; } && documented '(umask 077; id-cli invite --reusable') 2>"$WORK/logs/invite"
+    (id-cli() { on desk id-cli "$@"; } && documented 'id-cli invite --reusable') 2>"$WORK/logs/invite"
 }
 
 # play [SED_SCRIPT]: replaces the pod by one from the manifest, and waits until its node responds.

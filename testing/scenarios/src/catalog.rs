@@ -275,7 +275,7 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "age-power-cut",                3,  NONE,          &age::power_cut,                    "the roster and the keyring are zeroed: `init` and `join` keep the network, its secret and the settings"),
     s(Ci,      "age-wrong-clock",              4,  within(60),    &age::wrong_clock,                  "two clocks jump by days and years: all rosters are whole after the correction"),
     s(Ci,      "age-renumbered",               3,  within(60),    &age::renumbered,                   "a member misses a revocation and a renumbering of the LAN: it has the new secret"),
-    s(Ci,      "age-guest",                    3,  NONE,          &age::guest,                        "an expired guest is marked and refused by allow=@*, and a dead member is reported after 100 days"),
+    s(Ci,      "age-guest",                    3,  NONE,          &age::guest,                        "an expired guest is marked and refused by services, and a dead member is reported after 100 days"),
     s(Ci,      "comeback-invitation",   3,  NONE,          &comebacks::closed_invitation,      "a guest is off while its invitation is revoked and its lease lapses: it stays out"),
     s(Ci,      "comeback-advice",              3,  NONE,          &comebacks::advice,                 "the operator follows the advice of `members` about a former member: it stays out"),
     s(Ci,      "comeback-keyring",             3,  NONE,          &|it| comebacks::damaged_keyring(it, Roster), "a keyring is zeroed after a revocation, and the flags have the old secret: it is refused"),

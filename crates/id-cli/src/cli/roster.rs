@@ -144,7 +144,7 @@ pub(crate) enum MembersChange {
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
-    /// Don't admit these nodes
+    /// Revoke these nodes instead of admitting them, which replaces the secret
     #[arg(long, value_name = "NODE", num_args = 1..)]
     pub(crate) except: Vec<NodeArg>,
 

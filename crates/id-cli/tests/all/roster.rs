@@ -39,6 +39,12 @@ struct Cellar {
 
 impl Cellar {
     async fn start() -> Self {
+        let cellar = Self::without_roster().await;
+        cellar.succeeds("members adopt --yes");
+        cellar
+    }
+
+    async fn without_roster() -> Self {
         let (home, network) =
             (tempfile::tempdir().unwrap(), Network::derive("office", "s").unwrap());
         let dir = Arc::new(DataDir::open(home.path().join("share/id-node")).unwrap());
@@ -61,9 +67,7 @@ impl Cellar {
         .await
         .unwrap();
         note(&node, &dir);
-        let cellar = Self { node, services, home };
-        cellar.succeeds("members adopt --yes");
-        cellar
+        Self { node, services, home }
     }
 
     fn command(&self, line: &str) -> Command {
@@ -132,6 +136,24 @@ async fn fifty_parallel_invitations_and_listings_succeed() {
         assert_eq!(ended.code, Some(0), "{}", ended.err);
     }
     assert_eq!(cellar.node.roster().unwrap().invitations().len(), 50);
+    cellar.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adoption_revokes_only_its_exceptions() {
+    let secret = Network::derive("office", "s").unwrap();
+    let plain = Cellar::start().await;
+    assert_eq!(plain.node.networks()[0].tag(), secret.tag());
+    plain.node.shutdown().await;
+
+    let cellar = Cellar::without_roster().await;
+    let own = run(cellar.command(&format!("members adopt --yes --except {}", cellar.node.id())));
+    assert!(own.code == Some(2) && cellar.node.roster().is_none(), "{}", own.err);
+
+    let stranger = id_proto::iroh_base::SecretKey::from_bytes(&[7; 32]).public();
+    cellar.succeeds(&format!("members adopt --yes --except {stranger}"));
+    assert_eq!(*cellar.node.roster().unwrap().revoked(), [stranger].into());
+    assert_ne!(cellar.node.networks()[0].tag(), secret.tag());
     cellar.node.shutdown().await;
 }
 

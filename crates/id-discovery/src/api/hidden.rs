@@ -21,6 +21,7 @@ pub mod daemon {
     pub use crate::{
         bootstrap::dns::oneshot::{check_names, resolve_seed},
         core::{
+            Entitlements,
             membership::stated,
             rate_limit::{Bucket, Rate},
             roster::{

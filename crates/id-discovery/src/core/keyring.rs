@@ -376,8 +376,8 @@ impl Secrets {
     }
 
     /// Returns the state that a response can change without changing the summary.
-    pub(crate) fn doubts(&self) -> (bool, bool) {
-        (self.lacks_roster, self.is_refused())
+    pub(crate) fn doubts(&self) -> (bool, bool, Option<u64>) {
+        (self.lacks_roster, self.is_refused(), self.roster().and_then(Roster::attested_at))
     }
 
     pub(crate) fn is_private(&self) -> bool {

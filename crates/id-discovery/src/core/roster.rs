@@ -116,9 +116,9 @@ impl Roster {
         now: u64,
     ) -> Self {
         let mut state = Evaluation::of(&origin, &records);
-        let mut shelve = |record: &SignedRecord, valid| {
+        let mut shelve = |record: &SignedRecord, valid, state: &Evaluation| {
             if was_held(&record.hash()) {
-                shelf.insert(record.clone(), valid, now);
+                shelf.insert(record.clone(), valid, state, now);
             }
         };
         while retention::prune(&mut records, &origin, &state, now, &mut shelve) {

@@ -13,6 +13,7 @@
 //! network.stale     empty; the secret in `network` may be older than a revocation in `roster`
 //! roster          that network's signed members, operators and invitations, if it has a roster
 //! admission       that roster's id, and the joins with which the node can return to it
+//! rekey           an operator's plan for automatic changes of that network's secret
 //! hosts           the hosts through which the node joined that roster
 //! hubs            the members that relay for the node, each at the address where it was reached
 //! previous-N/     the keys, blobs and saved settings of a network that was left
@@ -44,6 +45,7 @@ mod modes;
 mod network;
 mod peer_cache;
 pub(crate) mod previous;
+pub(crate) mod rekey;
 pub(crate) mod roster;
 #[cfg(feature = "daemon")]
 mod saved_settings;

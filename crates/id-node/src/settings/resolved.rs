@@ -194,6 +194,8 @@ impl Settings {
             accepted: accepted.map_err(|error| self.layers.blame(&error))?.into_iter().collect(),
             operators: self.layers.secret_operators().map_err(|error| self.layers.blame(&error))?,
             inviters: inviters.map(|peer| peer.id).collect(),
+            rekey_notice: (!self.layers.merged.keep_secret())
+                .then_some(SecretSettings::REKEY_NOTICE),
             network,
         })
     }

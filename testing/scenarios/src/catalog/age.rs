@@ -285,7 +285,7 @@ pub(super) fn renumbered(world: &mut World) -> Result<Finding> {
 pub(super) fn guest(world: &mut World) -> Result<Finding> {
     let (dead, guest) = (2, 3);
     set_clocks(world, "+0")?;
-    let services = "all=9479,check=none;members=9479,check=none,allow=@*";
+    let services = "all=9479,check=none,allow=*;members=9479,check=none";
     world.start(HUB, &["init", "office", "--http", "127.0.0.1:9479", "--service", services])?;
     world.start(dead, &["join", &invitation(world, HUB, &["--name", "n02"])?])?;
     world.start(guest, &["join", &invitation(world, HUB, &["--name", "guest", "--reusable"])?])?;
@@ -314,7 +314,7 @@ pub(super) fn guest(world: &mut World) -> Result<Finding> {
     until("peers marks the guest", || lists(world, "up (unlisted)"))?;
     ensure!(world.get(HUB, "/peers")?.contains("up (unlisted)"), "the page does not mark it");
     until("the secret admits the guest", || reaches(world, "all"))?;
-    ensure!(!reaches(world, "members")?, "allow=@* admits the guest");
+    ensure!(!reaches(world, "members")?, "a service without allow admits the guest");
     ensure!(lists(world, " lost ")?, "the dead member is no longer reported");
     for step in ["add", "use", "remove"] {
         world.cli(HUB, &["secret", step, "--timeout", "3"])?;

@@ -82,7 +82,8 @@ pub(crate) type Reply = Result<(), Refusal>;
 pub(crate) enum KeyringHint {
     /// The peer announces this version.
     Has(PublicKey, u64),
-    /// A former member responds from a different network.
+    /// The peer may have records or secrets that this node lacks: it is a former member that
+    /// responds from a different network, or a caller of a service that is not on the roster.
     Elsewhere(EndpointAddr),
     /// The peer has sent a notice with this summary.
     Notice(PublicKey, Summary),

@@ -28,7 +28,7 @@ pub(crate) fn recipes(world: &mut World) -> Result<Finding> {
     let docker = manual::CONTAINERS.recipe("docker build")?;
     let docker = between(docker, "\n    id-node ", "\n").context("no `docker run`")?;
     let compose = between(COMPOSE, "command: [", "]").context("no command for Compose")?;
-    let reusable = manual::CONTAINERS.recipe("(umask 077; id-cli invite")?;
+    let reusable = manual::CONTAINERS.recipe("id-cli invite")?;
     let reusable = between(reusable, "id-cli invite", ">").context("no invitation for pods")?;
     let mut nodes = Vec::new();
     for (machine, flags, file, args) in [
