@@ -69,8 +69,8 @@ pub(super) async fn run(
         operator.ask().await?.report_unfinished()
     } else {
         let hint = "the roster exists: `id-cli revoke` the nodes that were left out";
-        let revocation = revoke_all_but(operator, revoked, &BTreeSet::new(), false);
-        revocation.await.inspect_err(|_| stderr::hint(hint))?
+        let revocation = revoke_all_but(operator, revoked, &BTreeSet::new(), false).await;
+        revocation.inspect_err(|_| stderr::hint(hint))?
     };
     if distrusting.is_empty() {
         return Ok(exit);
