@@ -40,6 +40,10 @@ pub(super) struct Disk {
     state: Mutex<State>,
     /// Whether the last measurement left no room for an upload.
     is_full: AtomicBool,
+    /// Held by a measurement, and by a probe. A disk that hangs thus takes two threads, not one for
+    /// each request.
+    measuring: Arc<tokio::sync::Mutex<()>>,
+    probing: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug, Default)]
@@ -135,7 +139,7 @@ impl Disk {
     pub(super) async fn measure(&self) -> Option<Space> {
         let dir = self.dir.clone()?;
         let inspect = move || dir.ancestors().find_map(|dir| fs4::statvfs(dir).ok());
-        let stats = spawn_blocking(inspect).await.ok()??;
+        let stats = in_turn(&self.measuring, inspect).await??;
         let space = Space { total: stats.total_space(), available: stats.available_space() };
         self.is_full.store(space.total > 0 && !space.admits(cost(0)), Ordering::Relaxed);
         (space.total > 0).then_some(space)
@@ -154,7 +158,7 @@ impl Disk {
             file.write_all(&[0; 4096])?;
             file.sync_all()
         };
-        let fault = spawn_blocking(write).await.ok().and_then(Result::err).map(|it| it.kind());
+        let fault = in_turn(&self.probing, write).await.and_then(Result::err).map(|it| it.kind());
         self.state().fault = fault;
         fault.map_or(Ok(()), |kind| Err(StoreError::Io(kind)))
     }
@@ -236,6 +240,19 @@ impl Drop for Reservation {
 /// Returns the space that a blob of `len` bytes takes. Each chunk group has 72 bytes of metadata.
 fn cost(len: u64) -> u64 {
     len.saturating_add(len / 224 + ENTRY_LEN)
+}
+
+/// Runs `operation` on another thread, which holds `lock` even if the future is dropped.
+async fn in_turn<T: Send + 'static>(
+    lock: &Arc<tokio::sync::Mutex<()>>,
+    operation: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let guard = lock.clone().lock_owned().await;
+    let run = move || {
+        let _guard = guard;
+        operation()
+    };
+    spawn_blocking(run).await.ok()
 }
 
 /// Returns `dir`, or its nearest ancestor that exists.
