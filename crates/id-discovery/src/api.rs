@@ -1,5 +1,6 @@
 //! Layer 5: the public API.
 
+mod belongings;
 pub(crate) mod builder;
 mod daemon;
 pub(crate) mod discovery;

@@ -47,7 +47,25 @@ impl Entry {
                 entry
             }
         };
+        if let Some((dir, network)) = dir.zip(entry.configured_network())
+            && dir.has_foreign_belongings(network).map_err(failed)?
+        {
+            return Err(invalid(
+                "the data directory has the files or settings of another private network: pass \
+                 that network's secret, or use another directory",
+            ));
+        }
         Ok((entry, peers))
+    }
+
+    /// Returns the network that the settings name. An invitation to a roster names none, and its
+    /// redemption sets another network's files aside.
+    fn configured_network(&self) -> Option<&Network> {
+        match self {
+            Self::Named(network) => Some(network),
+            Self::Invited { invitation, .. } => invitation.network(),
+            Self::Resumed(_) => None,
+        }
     }
 
     /// Returns whether the node was invited, now or in an earlier run, and so uses the network's hubs.

@@ -174,6 +174,18 @@ class Tests(Case):
         again = self.invited("tests", data_dir=data_dir, bind=f"127.0.0.1:{free_port()}")
         self.assertEqual(self.start(peers=again.ticket).find().id, ash.id)
 
+    def test_files_of_a_daemon_enter_no_other_network(self) -> None:
+        data_dir = self.directory()
+        self.start(data_dir=data_dir).leave()
+        (data_dir / "blobs").mkdir()
+        ticket = self.office_with_secret(SECRET).cli("ticket", "--with-secret")
+        with self.assertRaisesRegex(InvalidArgument, "another private network"):
+            self.start(secret="another", data_dir=data_dir)
+        with self.assertRaisesRegex(InvalidArgument, "another private network"):
+            self.invited(invitation=ticket, data_dir=data_dir)
+        ash = self.start(data_dir=data_dir)
+        self.assertEqual(self.start(peers=ash.ticket).find().id, ash.id)
+
     def test_gone_peer_is_listed_until_forgotten(self) -> None:
         ash = self.start()
         events = ash.events()
