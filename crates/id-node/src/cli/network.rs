@@ -14,6 +14,8 @@ use crate::{
 pub(crate) fn enter(settings: &Settings, dir: &DataDir) -> Result<Settings> {
     let path = dir.path();
     let (last, before) = (last_network(path)?, Snapshot::take(path)?);
+    let is_unknown =
+        !before.stored.knows(&settings.network) && !before.stored.has_left(&settings.network);
     let (network, is_replaced) =
         enrolment::start(dir, &settings.secrets(settings.network.clone())?)?;
     let is_changed = last != Some(network.invitation());
@@ -23,14 +25,16 @@ pub(crate) fn enter(settings: &Settings, dir: &DataDir) -> Result<Settings> {
     if is_replaced {
         warnings::warn_of_replaced_secret(settings);
     }
-    let has_switched = is_changed && !Stored::read(path)?.continues(&before.stored);
-    if has_switched && before.stored.topic() == Some(network.topic()) {
+    let is_outdated = before.is_outdated(path)?;
+    let has_switched =
+        (is_changed || is_outdated) && !Stored::read(path)?.continues(&before.stored);
+    if has_switched && is_unknown && before.stored.topic() == Some(network.topic()) {
         note(
             "this secret selects another network of the same name; if only the secret has changed, \
              stop the node, and move `blobs` and `saved.toml` back from the last previous-N",
         );
     }
-    if !before.is_outdated(path)? {
+    if !is_outdated {
         return Ok(settings.clone());
     }
     if has_switched {

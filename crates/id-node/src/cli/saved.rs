@@ -78,13 +78,29 @@ impl Snapshot {
             return Ok(false);
         }
         if let Some(text) = &self.text {
-            report_set_aside(self.saved.as_ref(), &SavedSettingsFile::lock(dir)?.back_up(text)?);
+            let file = SavedSettingsFile::lock(dir)?;
+            if SavedSettingsFile::read(dir)?.is_none() && self.are_for_new_network(dir)? {
+                file.write(Some(text))?;
+                return Ok(true);
+            }
+            report_set_aside(self.saved.as_ref(), &file.back_up(text)?);
         }
         let is_restored = SavedSettingsFile::read(dir)?.is_some();
         if is_restored {
             note("restored the saved settings of this network");
         }
         Ok(is_restored)
+    }
+
+    /// Returns whether these settings belong to the network that `dir` has entered. Release 0.1.6 left
+    /// a roster and settings in place while the node ran in another network.
+    fn are_for_new_network(&self, dir: &Path) -> Result<bool> {
+        let (before, after) = (&self.stored, Stored::read(dir)?);
+        let was_away = before.roster.is_some() && !before.is_home();
+        let is_known = !after.is_private() || after.roster_id() == before.roster_id();
+        let topic = last_network(dir)?.map(|it| it.topic);
+        let has_topic = self.saved.as_ref().is_some_and(|it| it.topic() == topic.as_deref());
+        Ok(was_away && is_known && has_topic)
     }
 }
 

@@ -59,6 +59,24 @@ async fn return_from_the_public_network_restores_files_and_settings() {
     }
 }
 
+#[tokio::test]
+async fn member_refuses_an_unknown_ticket_for_its_topic() {
+    let home = founded("--tag role=db").await;
+    let join = at(home.path()).args(["join", &ticket("office", "theirs"), "--tag", "a=b"]);
+    join.run().await.assert_code(1).assert_one_line(&["`id-node leave`"]);
+    assert_eq!(value(home.path(), "tag").await, json!(["role=db"]));
+}
+
+/// Release 0.1.6 left the roster and the settings in place during a visit to another network.
+#[tokio::test]
+async fn settings_that_an_earlier_release_left_in_place_return() {
+    let home = founded("--tag role=db").await;
+    let lab = Network::derive("lab", "s").unwrap();
+    DataDir::open(home.path()).unwrap().save_network(&lab).unwrap();
+    with(plain(home.path()), "init office --no-start").run().await.assert_says(&["back in office"]);
+    assert_eq!(value(home.path(), "tag").await, json!(["role=db"]));
+}
+
 /// Runs `line` in a shell on a terminal, at which `answer` is typed. Returns the screen. The port is
 /// taken, so a node that is not stopped by the prompt fails after it has recorded its network.
 #[cfg(target_os = "linux")]

@@ -57,7 +57,8 @@ impl DataDir {
         let Some(kept) = kept.filter(|_| read(&self.path.join(KEYRING)).is_err()) else { return };
         warn!(
             "the keyring is damaged, so the node keeps its saved secret: the configured one may have \
-             been revoked. If that secret is new, stop the node and delete the file `keyring`"
+             been revoked. If that secret is new, stop the node and delete the files `keyring` \
+             and `network`"
         );
         // This moves the damaged file aside.
         self.load_keyring();

@@ -2,14 +2,13 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use id_discovery::daemon::enrolment::Stored;
 use id_proto::{Network, Ticket};
 
 use super::confirmation::Confirmation;
 use crate::{
-    cli::logging::note,
-    data_dir::DataDir,
+    data_dir::{DataDir, keyring},
     settings::{Given, Join, Settings},
 };
 
@@ -48,11 +47,14 @@ impl SharedSecret {
         if !stored.is_private() || stored.knows(&self.network) {
             return Ok(());
         }
-        // The secret may be one that this member has missed, and only its roster can change that.
-        if stored.is_home() && stored.topic() == Some(self.network.topic()) {
-            note(
-                "this machine stays in its network, which has a roster: if the ticket is for another \
-                 one of that name, run `id-node leave` first",
+        // The start would stay in the roster's network, whose operators choose the secret.
+        let is_namesake = stored.is_home() && stored.topic() == Some(self.network.topic());
+        if is_namesake && !stored.has_left(&self.network) {
+            // Without its keyring, the node does not recognise the ticket that it has joined with.
+            ensure!(
+                !keyring(path).is_ok_and(|it| it.is_some()),
+                "this machine is in a network of that name, which has a roster and does not know the \
+                 ticket's secret: start it without the ticket, or run `id-node leave` first"
             );
             return Ok(());
         }

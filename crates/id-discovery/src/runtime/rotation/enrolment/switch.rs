@@ -26,8 +26,12 @@ use crate::{
 /// Fails if the data directory cannot be read or written.
 pub fn start(dir: &DataDir, secrets: &SecretSettings) -> Result<(Network, bool), EnrolError> {
     let (mut network, mut is_replaced) = secrets.in_use(dir);
-    let (stored, request) =
-        (Stored::read(dir.path())?, Request::Start(&network, &secrets.accepted));
+    let stored = Stored::read(dir.path())?;
+    // A roster overrides any secret for its topic, except that of a network which the node has left.
+    if network.tag() != secrets.network.tag() && stored.has_left(&secrets.network) {
+        (network, is_replaced) = (secrets.network.clone(), false);
+    }
+    let request = Request::Start(&network, &secrets.accepted);
     let mut has_left = false;
     match stored.transition(request) {
         Transition::Stay => {}

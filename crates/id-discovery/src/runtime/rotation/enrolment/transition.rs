@@ -214,6 +214,16 @@ impl Stored {
         self.secrets.contains(&network.tag())
     }
 
+    /// Returns whether `network` is not the node's, but one that it has left. A member without a
+    /// keyring cannot tell, because it has forgotten the secrets of its own.
+    pub fn has_left(&self, network: &Network) -> bool {
+        if self.knows(network) || (self.is_home() && self.home.is_none()) {
+            return false;
+        }
+        let mut kept = previous::all(&self.path).into_iter().flat_map(|it| Self::read(&it));
+        kept.any(|it| it.knows(network) && !it.belongs_to(&self.fingerprint()))
+    }
+
     /// Returns the network in which `request` resumes this directory, under its saved secret.
     pub(super) fn resumed_network<'a>(&'a self, request: Request<'a>) -> Option<&'a Network> {
         match request {
@@ -244,6 +254,8 @@ impl Stored {
             Join(new) if is_damaged && self.roster_id() == Some(new.roster) => {
                 return Transition::Enter;
             }
+            // Release 0.1.6 took a member's files along into an open network.
+            Start(..) if !self.has_secret && roster.is_some() => {}
             Start(..) if self.is_started_by(request) => return Transition::Stay,
             _ => {}
         }

@@ -103,6 +103,37 @@ fn roster_outranks_an_unknown_secret_only_while_the_node_is_in_it() {
 }
 
 #[test]
+fn secret_of_an_earlier_network_leaves_a_roster_of_its_name() {
+    for has_new_identity in [false, true] {
+        let machine = Machine::new();
+        machine.start(&office("ours"));
+        machine.store("ours");
+        if has_new_identity {
+            machine.dir.set_aside().unwrap();
+        } else {
+            machine.start(&Network::public());
+        }
+        machine.found("office");
+        machine.store("theirs");
+        assert_eq!(machine.start(&office("ours")).tag(), office("ours").tag());
+        assert_eq!(machine.stored().as_deref(), Some("ours"));
+    }
+}
+
+/// Release 0.1.6 changed only the file `network` for a start in an open network.
+#[test]
+fn files_that_followed_into_the_public_network_are_withdrawn() {
+    let machine = Machine::new();
+    machine.found("office");
+    machine.store("ours");
+    machine.dir.save_network(&Network::public()).unwrap();
+    machine.start(&Network::public());
+    assert_eq!(machine.stored(), None);
+    machine.found("office");
+    assert_eq!(machine.stored().as_deref(), Some("ours"));
+}
+
+#[test]
 fn new_roster_under_an_old_name_gets_nothing() {
     let machine = Machine::new();
     machine.found("office");
