@@ -10,7 +10,8 @@ use futures::{FutureExt, Stream, StreamExt, TryFutureExt, TryStreamExt, future::
 use id_client::{
     AskError, Client, FailKind, Hubs, Session,
     id_proto::{
-        BlobHash, BlobKey, BlobName, FileMode, IfTaken, NameChange, NamedBlob, NamedFile, Network,
+        BlobHash, BlobKey, BlobName, FileMode, IfTaken, Match, NameChange, NamedBlob, NamedFile,
+        Network,
         iroh_base::{EndpointAddr, PublicKey},
     },
     iroh::Endpoint,
@@ -160,6 +161,34 @@ impl BlobNode {
             })
         });
         listed.take(limit as usize)
+    }
+
+    /// Returns at most `limit` names that contain `query`, the best first. If a search reaches
+    /// `max_found` results, filters the list of all names instead. An error follows a partial result.
+    pub(super) async fn find(
+        &self,
+        query: &BlobName,
+        limit: u32,
+        max_found: u32,
+    ) -> Vec<Result<NamedBlob, AskError>> {
+        let session = self.session();
+        let mut found: Vec<_> = session.find_names(query, limit.min(max_found)).collect().await;
+        if limit <= max_found || found.iter().flatten().count() < max_found as usize {
+            return found;
+        }
+        let rank = |blob: &NamedBlob| Match::of(query.as_str(), blob.name.as_str());
+        let all =
+            session.list_names(None, Self::MAX_NAMES).try_filter(|it| ready(rank(it).is_some()));
+        match all.try_collect::<Vec<_>>().await {
+            Ok(mut all) => {
+                all.sort_by_key(rank);
+                all.into_iter().take(limit as usize).map(Ok).collect()
+            }
+            Err(error) => {
+                found.push(Err(error));
+                found
+            }
+        }
     }
 
     /// Converts the node's error about the subject `about`.
@@ -340,6 +369,25 @@ mod tests {
         let name = BlobName::new("a").unwrap();
         let put = there.put_name(&name, BlobHash([7; 32]), None, IfTaken::Refuse).await;
         assert_eq!(put.unwrap_err().kind, FailKind::NoBlob, "it was asked");
+        ctx.close().await;
+        node.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn find_continues_beyond_one_search() {
+        let (node, ask, ctx) = writable().await;
+        let there = BlobNode::reach(&ask, &ctx).await.unwrap();
+        let nothing = BlobHash(*iroh_blobs::Hash::EMPTY.as_bytes());
+        for name in ["ab", "b", "ba", "c", "cb"] {
+            there.put_name(&name.parse().unwrap(), nothing, None, IfTaken::Refuse).await.unwrap();
+        }
+        for (limit, max_found, n_found) in
+            [(u32::MAX, 9, 4), (u32::MAX, 2, 4), (3, 2, 3), (1, 2, 1)]
+        {
+            let found = there.find(&"b".parse().unwrap(), limit, max_found).await;
+            let names: Vec<_> = found.into_iter().map(|it| it.unwrap().name.to_string()).collect();
+            assert_eq!(names, ["b", "ba", "ab", "cb"][..n_found], "{limit} {max_found}");
+        }
         ctx.close().await;
         node.shutdown().await;
     }
