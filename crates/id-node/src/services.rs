@@ -34,6 +34,7 @@ mod report;
 mod spec;
 mod splice;
 mod stream;
+mod throttle;
 mod window;
 
 use std::{
@@ -45,7 +46,7 @@ use std::{
 use futures::future::join_all;
 use id_discovery::{
     Discovery,
-    daemon::{Bucket, Gate, Protocol, Rate, Reader, Roster, Supervisor},
+    daemon::{Gate, Protocol, Rate, Reader, Roster, Supervisor},
 };
 use id_proto::{
     Tags,
@@ -66,7 +67,7 @@ use tracing::warn;
 pub(crate) use self::report::Reporter;
 use self::{
     backend::Connector, dial::Dialler, directory::Directory, metrics::Refusals,
-    refusals::RefusalLog, registry::Registry, window::Budget,
+    refusals::RefusalLog, registry::Registry, throttle::Throttle, window::Budget,
 };
 pub use self::{
     program::{Stream, attach, request},
@@ -87,7 +88,10 @@ const STARTUP_TIMEOUT: Duration = Duration::from_millis(500);
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The rate at which requests make the node pull the roster. Origin: a guess; one pull brings all
 /// admissions that the peer knows.
-const PULL_RATE: Rate = Rate { burst: 8, gap: Duration::from_secs(1) };
+const PULL_RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(250) };
+/// The shortest interval between such pulls from one peer. Origin: two fit into a wait for its
+/// admission.
+const PULL_INTERVAL: Duration = Duration::from_secs(3);
 /// The interval at which a request checks for the end of a join. Origin: a few round trips.
 const JOIN_POLL: Duration = Duration::from_millis(50);
 
@@ -140,8 +144,7 @@ struct Shared {
     /// The refusals that local programs have got.
     failures: Refusals,
     refusal_log: Mutex<RefusalLog>,
-    /// The budget of [`PULL_RATE`].
-    pulls: Mutex<Bucket>,
+    pulls: Mutex<Throttle<PublicKey>>,
     budget: Arc<Budget>,
     connector: Connector,
     dialler: Dialler,
@@ -200,7 +203,7 @@ impl Services {
             clients: Semaphore::new(max_connections).into(),
             failures: Refusals::default(),
             refusal_log: Mutex::default(),
-            pulls: Mutex::default(),
+            pulls: Mutex::new(Throttle::new(PULL_RATE, PULL_INTERVAL)),
             budget: Arc::default(),
             connector,
             dialler: Dialler::default(),
@@ -285,29 +288,27 @@ impl Shared {
         self.reader.responder().clock.now().mono
     }
 
-    /// Waits until the roster has all `peers`, or for [`ADMISSION_TIMEOUT`].
+    /// Waits until the roster has all `peers` or `is_done` holds, at most for [`ADMISSION_TIMEOUT`].
     ///
     /// Admissions spread in batches, so a newcomer can call before its record has arrived. This
     /// node may also have lost records to a damaged file or a wrong clock. A member has its own
     /// record, so the node pulls from it. That gives a caller no new power: any holder of the
     /// secret can cause a pull by a notice.
-    async fn await_admission(&self, peers: &[PublicKey]) {
-        let directory = self.directory();
-        let is_missing =
-            |it: &&PublicKey| **it != self.endpoint.id() && directory.is_unlisted(**it);
-        for peer in peers.iter().filter(is_missing) {
-            if lock(&self.pulls).take(PULL_RATE, self.uptime()) {
-                self.reader.responder().pull_roster_from(*peer);
+    async fn await_admission(&self, peers: &[PublicKey], is_done: impl Fn(&Directory) -> bool) {
+        let deadline = self.uptime() + ADMISSION_TIMEOUT;
+        while self.uptime() < deadline {
+            let directory = self.directory();
+            let missing: Vec<_> = peers.iter().filter(|it| directory.is_unlisted(**it)).collect();
+            if missing.is_empty() || is_done(&directory) {
+                return;
             }
-        }
-        let admitted = async {
-            for peer in peers {
-                while self.directory().is_unlisted(*peer) {
-                    sleep(JOIN_POLL).await;
+            for peer in missing.into_iter().filter(|it| **it != self.endpoint.id()) {
+                if lock(&self.pulls).admits(*peer, self.uptime()) {
+                    self.reader.responder().pull_roster_from(*peer);
                 }
             }
-        };
-        let _ = timeout(ADMISSION_TIMEOUT, admitted).await;
+            sleep(JOIN_POLL).await;
+        }
     }
 
     /// Warns once of each entry of an allow list that denotes no machine. Never returns.

@@ -89,7 +89,7 @@ pub(super) async fn any(
     let mut found = candidates(&shared.directory(), service, hosts);
     if found.is_err() {
         let unlisted = shared.directory().unlisted_hosts(service);
-        shared.await_admission(&unlisted).await;
+        shared.await_admission(&unlisted, |it| candidates(it, service, hosts).is_ok()).await;
         found = candidates(&shared.directory(), service, hosts);
     }
     if found == Err(Refusal::NotMember) {

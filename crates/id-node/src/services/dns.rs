@@ -202,7 +202,8 @@ impl Server {
             && let Ok(_slot) = self.held.try_acquire()
         {
             let unlisted = self.shared.directory().unlisted_hosts(service);
-            let _ = timeout(SHORT_WAIT, self.shared.await_admission(&unlisted)).await;
+            let is_found = |it: &Directory| it.healthy(service, hosts).is_ok();
+            let _ = timeout(SHORT_WAIT, self.shared.await_admission(&unlisted, is_found)).await;
             if is_unlisted() {
                 self.shared.log_unlisted_host(service);
             }

@@ -174,7 +174,7 @@ impl Handler {
         if matches!(found, Err(Refusal::UnknownMember | Refusal::NotMember)) {
             let claimants =
                 self.shared.directory().unlisted(|it| is_same(it.name.as_deref(), member));
-            self.shared.await_admission(&claimants).await;
+            self.shared.await_admission(&claimants, |it| it.dialable(member).is_ok()).await;
         }
         let host = self.shared.directory().dialable(member)?;
         // Dial the host even if its tags lack the service, since they may be outdated. The tags

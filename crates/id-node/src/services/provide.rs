@@ -94,7 +94,7 @@ async fn await_permission(shared: &Shared, caller: PublicKey, service: &ServiceN
     let identity = shared.directory().identity(caller);
     let verdict = shared.registry.borrow().authorise(service, &identity);
     if verdict == Err(Refusal::NotAllowed) {
-        shared.await_admission(&[caller]).await;
+        shared.await_admission(&[caller], |_| false).await;
     }
 }
 

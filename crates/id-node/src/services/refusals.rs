@@ -1,15 +1,15 @@
 //! Logs the refusals that an administrator can cure, at a bounded rate.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
-use id_discovery::daemon::{Bucket, Rate};
+use id_discovery::daemon::Rate;
 use id_proto::{
     iroh_base::PublicKey,
     services::{ServiceName, wire::Refusal},
 };
 use tracing::warn;
 
-use super::{Shared, access::Identity, lock};
+use super::{Shared, access::Identity, lock, throttle::Throttle};
 
 /// The rate of lines. Origin: a guess; an upgrade may shut out a few dozen unlisted nodes at once.
 const RATE: Rate = Rate { burst: 32, gap: Duration::from_secs(2) };
@@ -69,24 +69,26 @@ impl Cause {
 type Line = (PublicKey, ServiceName, Cause);
 
 /// The rate limiter of the lines. Sans-IO.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct RefusalLog {
-    bucket: Bucket,
-    /// The time of each recent line. [`RATE`] bounds their number.
-    recent: BTreeMap<Line, Duration>,
+    throttle: Throttle<Line>,
     n_omitted: u64,
+}
+
+impl Default for RefusalLog {
+    fn default() -> Self {
+        Self { throttle: Throttle::new(RATE, REPEAT_AFTER), n_omitted: 0 }
+    }
 }
 
 impl RefusalLog {
     /// Returns the number of refusals that were omitted since the last line, if `line` is to be
     /// logged.
     fn admit(&mut self, line: Line, now: Duration) -> Option<u64> {
-        self.recent.retain(|_, at| now < *at + REPEAT_AFTER);
-        if self.recent.contains_key(&line) || !self.bucket.take(RATE, now) {
+        if !self.throttle.admits(line, now) {
             self.n_omitted += 1;
             return None;
         }
-        self.recent.insert(line, now);
         Some(std::mem::take(&mut self.n_omitted))
     }
 }
@@ -134,6 +136,5 @@ mod tests {
         assert_eq!(log.admit(line(2), now), Some(999));
         assert_eq!((3..=255).filter_map(|n| log.admit(line(n), now)).count(), 30);
         assert_eq!(log.admit(line(1), REPEAT_AFTER), Some(223));
-        assert_eq!(log.recent.len(), 1);
     }
 }
