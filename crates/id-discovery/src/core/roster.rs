@@ -271,6 +271,14 @@ impl Roster {
         self.member(node, now)?.name.as_deref()
     }
 
+    /// Returns whether giving `name` to `node` would hand it the rules of a revoked or renamed
+    /// machine.
+    pub fn would_inherit(&self, node: &PublicKey, name: &str, now: u64) -> bool {
+        let key = name_key(name);
+        self.0.state.past_names.contains(&key)
+            && self.unambiguous_name(node, now).is_none_or(|own| name_key(own) != key)
+    }
+
     /// Returns the members that have chosen a name which a revoked or renamed machine had.
     pub fn namesakes(&self) -> &BTreeSet<PublicKey> {
         &self.0.state.namesakes

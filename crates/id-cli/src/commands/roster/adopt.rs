@@ -50,6 +50,11 @@ pub(super) async fn run(
             "these will be revoked permanently, which replaces the secret: {}",
             labels.join(", ")
         ));
+        if !distrusting.is_empty() {
+            stderr::warning(
+                "the nodes that don't trust this machine's operator-key are then cut off until they do",
+            );
+        }
     }
     if !is_sure {
         stderr::note(

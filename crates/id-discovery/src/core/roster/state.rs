@@ -185,7 +185,7 @@ pub(super) struct Evaluation {
     pub(super) held_names: BTreeMap<PublicKey, u64>,
     /// The names that former members had, and that members had before an operator admitted them
     /// again, in the form of [`name_key`].
-    past_names: BTreeSet<String>,
+    pub(super) past_names: BTreeSet<String>,
     /// The members that have chosen one of the `past_names`.
     pub(super) namesakes: BTreeSet<PublicKey>,
     pub(super) exclusions: BTreeSet<PublicKey>,

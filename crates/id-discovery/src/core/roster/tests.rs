@@ -412,10 +412,13 @@ fn past_name_counts_only_if_an_operator_assigns_it() {
         for roster in [&visited, &Roster::new(visited.id(), records, NOW).unwrap()] {
             assert_eq!((name(roster, 5), roster.unambiguous_name(&id(5), NOW)), ("Laptop", None));
             assert_eq!(*roster.namesakes(), [id(5)].into());
+            let inherits = ["LAPTOP", "visitor"].map(|it| roster.would_inherit(&id(5), it, NOW));
+            assert_eq!(inherits, [true, false]);
         }
         let invited = joined(&after(&freed, 1, &invite(50, Some("laptop"), None)), 50, 5, NOW);
         for roster in [after(&visited, 1, &admit(5, "laptop")), invited.unwrap()] {
             assert_eq!(roster.unambiguous_name(&id(5), NOW), Some("laptop"));
+            assert!(!roster.would_inherit(&id(5), "laptop", NOW));
         }
     }
 }
