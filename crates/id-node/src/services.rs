@@ -302,9 +302,10 @@ impl Shared {
             if missing.is_empty() || is_done(&directory) {
                 return;
             }
-            for peer in missing.into_iter().filter(|it| **it != self.endpoint.id()) {
-                if lock(&self.pulls).admits(*peer, self.uptime()) {
-                    self.reader.responder().pull_roster_from(*peer);
+            let sources = directory.attester().into_iter().chain(missing.into_iter().copied());
+            for peer in sources.filter(|it| *it != self.endpoint.id()) {
+                if lock(&self.pulls).admits(peer, self.uptime()) {
+                    self.reader.responder().pull_roster_from(peer);
                 }
             }
             sleep(JOIN_POLL).await;

@@ -15,6 +15,7 @@ pub struct Entitlements {
     now: u64,
     /// The roster by a permanent member's clock, and a time on that clock.
     attested: Option<(Roster, u64)>,
+    attester: Option<PublicKey>,
 }
 
 impl Entitlements {
@@ -26,16 +27,21 @@ impl Entitlements {
         };
         // The other member's clock may be the wrong one, so it counts only while this node is
         // connected, and no peer confirms its time.
-        let is_in_doubt = |it: &&Roster| {
-            it.attested_at().is_some()
-                && !peers.is_isolated()
-                && !peers.present().any(has_same_time)
-        };
+        let is_in_doubt = !peers.is_isolated() && !peers.present().any(has_same_time);
+        let doubted = if is_in_doubt { secrets.roster() } else { None };
+        let attester = doubted.and_then(|roster| {
+            let is_fit = |id: &&PublicKey| {
+                **id != secrets.me()
+                    && roster.member(id, now).is_some_and(|it| it.expires.is_none())
+            };
+            peers.neighbours().iter().chain(roster.operators()).find(is_fit).copied()
+        });
         Self {
             roster: secrets.roster().cloned(),
             has_lost_roster: secrets.has_lost_roster(),
             now,
-            attested: secrets.roster().filter(is_in_doubt).and_then(|it| it.attested(now)),
+            attested: doubted.and_then(|it| it.attested(now)),
+            attester,
         }
     }
 
@@ -47,6 +53,12 @@ impl Entitlements {
     /// Returns whether the node waits for a copy of its damaged roster. No node is entitled then.
     pub fn has_lost_roster(&self) -> bool {
         self.has_lost_roster
+    }
+
+    /// Returns a permanent member from which to pull the running leases, if this node's clock may
+    /// be wrong.
+    pub fn attester(&self) -> Option<PublicKey> {
+        self.attester
     }
 
     /// Returns a roster that has `node` as a member, and the Unix time at which it does.

@@ -51,6 +51,11 @@ impl Directory {
         self.view.entry(&id).is_some_and(|it| self.view.peer(it).state() == PeerState::Suspected)
     }
 
+    /// See [`Entitlements::attester`].
+    pub(super) fn attester(&self) -> Option<PublicKey> {
+        self.entitlements.attester()
+    }
+
     pub(super) fn has_lost_roster(&self) -> bool {
         self.entitlements.has_lost_roster()
     }

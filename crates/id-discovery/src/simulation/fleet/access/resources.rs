@@ -38,12 +38,14 @@ pub(super) fn grants(world: &World, host: usize, machine: usize, resource: Resou
 }
 
 impl History {
-    /// Calls a service of the host, which pulls from a caller that it does not find. Returns
+    /// Calls a service of the host, which pulls if it does not find the caller. Returns
     /// whether the caller is served in time.
     fn call(&mut self, caller: usize) -> bool {
         if !grants(&self.fleet, HOST, caller, Resource::Service) {
-            let hint = KeyringHint::Elsewhere(self.fleet.id(caller).into());
-            self.fleet.handle(HOST, Input::Hint(hint));
+            let attester = entitlements(&self.fleet, HOST).attester();
+            for peer in attester.into_iter().chain([self.fleet.id(caller)]) {
+                self.fleet.handle(HOST, Input::Hint(KeyringHint::Elsewhere(peer.into())));
+            }
         }
         self.fleet.run_until(CALL_TIMEOUT, |it| grants(it, HOST, caller, Resource::Service))
     }
