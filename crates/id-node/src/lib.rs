@@ -76,7 +76,7 @@ pub use id_discovery::daemon::SecretSettings;
 #[doc(hidden)]
 pub mod roster {
     pub use id_discovery::daemon::{
-        Expiring, Former, Invite, InviteState, Member, RekeyPlan, Removal, Roster, RosterRefusal,
+        Expiring, Former, Invite, InviteState, Member, RekeyPlan, Removal, Roster,
         enrolment::Stored, name_key, rekey_plan,
     };
 }

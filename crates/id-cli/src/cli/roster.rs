@@ -33,8 +33,7 @@ Examples:
   id-cli revoke --invitation web --with-members
 
 A revocation is permanent, and replaces the network's secret. The node completes it even if this
-command is interrupted. Closing a reusable invitation and keeping its members needs a node that is
-in touch with the network.
+command is interrupted.
 Exit codes: 0 in force on all live members, 3 not yet.";
 
 const OPERATORS_EXAMPLES: &str = "\
@@ -184,6 +183,10 @@ pub(crate) struct RevokeArgs {
     /// Also remove the members that used these invitations
     #[arg(long, requires = "invitation")]
     pub(crate) with_members: bool,
+
+    /// Close these invitations even if the node reaches no other member
+    #[arg(long, requires = "invitation")]
+    pub(crate) force: bool,
 
     /// Don't prompt in a terminal
     #[arg(short, long)]

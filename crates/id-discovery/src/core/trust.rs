@@ -327,9 +327,7 @@ impl<R> Trust<R> {
                 (secrets.change(change, keys, known, (self.fresh_secret)(), now), Ok(()))
             }
             Change::Roster(change) => {
-                let (checked, fresh) =
-                    (secrets.check_request(&change, now.as_secs()), (self.fresh_secret)());
-                (checked.and_then(|()| secrets.change_roster(&change, keys, fresh, now)), Ok(()))
+                (secrets.change_roster(&change, keys, (self.fresh_secret)(), now), Ok(()))
             }
             // A join that cannot be saved is refused. Otherwise, after a crash of this node, the
             // joiner would hold the secret without being on the roster.

@@ -7,14 +7,13 @@ use std::{
 
 use anyhow::Result;
 use id_client::id_proto::{iroh_base::PublicKey, roster::RosterChange};
-use id_node::roster::{InviteState, Roster, RosterRefusal};
-use tokio::time::{Instant, sleep};
+use id_node::roster::{InviteState, Roster};
 
-use super::{ambiguous, listing::invitation_label};
+use super::{ambiguous, listing::invitation_label, presence::Presence};
 use crate::{
     cli::RevokeArgs,
     clock::unix_now,
-    commands::operator::{Operator, POLL_INTERVAL, Secrets, confirm, ids},
+    commands::operator::{Operator, Secrets, confirm, ids},
     exit::{CliError, Exit},
     known::is_called,
     stderr,
@@ -34,6 +33,9 @@ pub(super) async fn run(operator: &mut Operator, args: &RevokeArgs) -> Result<Ex
         .filter_map(|key| successor(roster, key))
         .filter(|it| !keys.contains(it))
         .collect();
+    if !args.with_members && !args.force {
+        check_closure(operator, &keys).await?;
+    }
     let exit =
         revoke(operator, keys, args.with_members, !args.yes && stdin().is_terminal()).await?;
     for key in left_open.iter().map(PublicKey::fmt_short) {
@@ -115,7 +117,7 @@ async fn revoke(
     if must_confirm && !is_repeated {
         confirm(&format!("Revoke {labels} permanently?"))?;
     }
-    submit(operator, &change).await?;
+    operator.change_roster(&change).await?;
     stderr::note(&format!("{}revoked: {labels}", if is_repeated { "already " } else { "" }));
     report_closing(operator.roster()?);
     for key in &keys {
@@ -134,24 +136,37 @@ async fn revoke(
     finish(operator, &before).await
 }
 
-/// Requests a revocation. Repeats the request until the timeout if the node lacks a current roster
-/// for it, as it does for a moment after its start.
-async fn submit(operator: &mut Operator, change: &RosterChange) -> Result<(), CliError> {
-    let (deadline, outdated) =
-        (Instant::now() + operator.timeout, RosterRefusal::Outdated.to_string());
-    loop {
-        match operator.change_roster(change).await {
-            Err(error) if error.message.contains(&outdated) => {}
-            result => return result,
-        }
-        if Instant::now() >= deadline {
-            return Err(CliError::failure(format!("nothing is changed: {outdated}")).with_hint(
-                "repeat this once `id-cli members` lists most members as up, or remove the \
-                 invitation's members too with --with-members",
-            ));
-        }
-        sleep(POLL_INTERVAL).await;
+/// Refuses to close reusable invitations while the node reaches no other member.
+///
+/// If the node is offline, it will refuse the leases that their members renew until it is back,
+/// because a lapsed machine could sign the same. Only the user can tell that from a network in
+/// which no other member runs. The revocation of a machine never waits.
+async fn check_closure(operator: &mut Operator, keys: &BTreeSet<PublicKey>) -> Result<()> {
+    let (roster, me, now) = (operator.roster()?, operator.node.id, unix_now());
+    let reusable = |key| roster.invitations().get(key).filter(|it| it.lease_secs.is_some());
+    let only_closes = keys.iter().all(|key| reusable(key).is_some())
+        && keys.iter().filter_map(reusable).any(|it| it.state(now) != InviteState::Revoked);
+    let has_others = roster.members(now).nth(1).is_some()
+        || operator.saved_roster().is_some_and(|it| !it.lapsed(now).is_empty());
+    if !only_closes || !has_others || !roster.operators().contains(&me) {
+        return Ok(());
     }
+    let is_in_touch =
+        |secrets: &Secrets| secrets.members.iter().any(|(id, it)| *id != me && it.is_live());
+    // A node that has just started may still be joining.
+    if is_in_touch(&operator.ask().await?) || is_in_touch(&Presence::of(operator).await?.1) {
+        return Ok(());
+    }
+    let error = CliError::failure(
+        "nothing is changed: this node reaches no other member, so closing the invitation could \
+         expel its running members",
+    );
+    Err(error
+        .with_hint(
+            "repeat this once the node is online. If no member runs, or the invitation has leaked, \
+             close it now with --force",
+        )
+        .into())
 }
 
 /// Names what a revocation of `keys` affects besides them.

@@ -84,13 +84,6 @@ impl Secrets {
         self.sign(keyring, &key, now)
     }
 
-    /// Refuses a requested change that has to wait for a current roster.
-    pub(crate) fn check_request(&self, change: &RosterChange, now: u64) -> Result<(), Refusal> {
-        // A node that is behind serves no peer until it has made its lost revocation again.
-        let Some(roster) = self.roster.as_ref().filter(|_| !self.is_behind) else { return Ok(()) };
-        Ok(roster.check_closure(self.currency, change, &self.me, now)?)
-    }
-
     /// Changes the roster, and replaces the secret if the change removes a member.
     pub(crate) fn change_roster(
         &mut self,
@@ -272,9 +265,11 @@ impl Secrets {
     /// Returns whether a member may still send the keyring that this node has lost. Signing another
     /// would replace the network's secret.
     fn awaits_keyring(&self, now: u64) -> bool {
+        let has_others =
+            |it: &Roster| it.members(now).nth(1).is_some() || it.shelved().next().is_some();
         self.has_lost_keyring()
             && self.currency != Currency::Current
-            && self.roster.as_ref().is_some_and(|it| it.may_have_others(now))
+            && self.roster.as_ref().is_some_and(has_others)
     }
 
     /// Returns an unsigned copy of the keyring if an operator has to sign a new one.

@@ -52,10 +52,6 @@ pub enum RosterRefusal {
     TooManyOperators,
     #[error("the roster is full: only revocations are accepted")]
     Full,
-    #[error(
-        "this machine's roster may be outdated, so closing the invitation could expel its running members"
-    )]
-    Outdated,
 }
 
 impl Roster {

@@ -58,35 +58,6 @@ impl Roster {
             .collect()
     }
 
-    /// Checks that a copy with this `currency` may make `change` on its operator's request.
-    ///
-    /// A stale copy would not accept the leases that the members of a closed invitation have renewed
-    /// meanwhile. A closure has no effect before it reaches the members, so it can wait. A change
-    /// that revokes anything else never waits.
-    pub(crate) fn check_closure(
-        &self,
-        currency: Currency,
-        change: &RosterChange,
-        me: &PublicKey,
-        now: u64,
-    ) -> Result<(), RosterRefusal> {
-        let RosterChange::Revoke { keys, with_members: false } = change else { return Ok(()) };
-        let reusable = |key| self.invitations().get(key).filter(|it| it.lease_secs.is_some());
-        let is_unclosed = |it: &Invite| it.state(now) != InviteState::Revoked;
-        let only_closes = keys.iter().all(|key| reusable(key).is_some())
-            && keys.iter().filter_map(reusable).any(is_unclosed);
-        let is_stale = currency != Currency::Current && self.may_have_others(now);
-        if only_closes && is_stale && self.operators().contains(me) {
-            return Err(RosterRefusal::Outdated);
-        }
-        Ok(())
-    }
-
-    /// Returns whether the network may have more than one member.
-    pub(crate) fn may_have_others(&self, now: u64) -> bool {
-        self.members(now).nth(1).is_some() || self.shelved().next().is_some()
-    }
-
     pub(super) fn revocations(
         &self,
         currency: Currency,

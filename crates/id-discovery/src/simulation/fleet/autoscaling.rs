@@ -11,11 +11,7 @@ use id_proto::{
 use rand::RngExt;
 
 use super::{Answer, Fleet, START};
-use crate::core::{
-    keyring::Refusal,
-    roster::RosterRefusal,
-    trust::{Change, Warning},
-};
+use crate::core::trust::{Change, Warning};
 
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
@@ -147,11 +143,6 @@ impl History {
     fn check_no_change(&self) {
         assert_eq!((self.changes(), self.secret(SERVER)), (Vec::new(), "first".to_owned()));
         self.check_members();
-    }
-
-    fn close_invitation(&mut self, with_members: bool) -> Answer {
-        let keys = vec![self.invitations[0].0.key.public()];
-        self.fleet.command(SENIOR, Change::Roster(RosterChange::Revoke { keys, with_members }))
     }
 }
 
@@ -313,23 +304,4 @@ fn operator_with_a_wrong_clock_causes_no_change() {
         assert!(history.notices().is_empty(), "{n_days}");
         history.check_no_change();
     }
-}
-
-#[test]
-fn invitation_is_closed_only_with_a_current_roster() {
-    let offline = || {
-        let mut history = History::new(1, 90);
-        history.fleet.machines[SENIOR].side = 1;
-        history.pass(3 * 24);
-        history
-    };
-    assert_eq!(offline().close_invitation(true), Answer::Confirmed);
-    let mut history = offline();
-    let refused = Answer::Refused(Refusal::Roster(RosterRefusal::Outdated));
-    assert_eq!(history.close_invitation(false), refused);
-    history.fleet.machines[SENIOR].side = 0;
-    history.fleet.run_for(180);
-    assert_eq!(history.close_invitation(false), Answer::Confirmed);
-    history.pass(3 * 24);
-    history.check_members();
 }
