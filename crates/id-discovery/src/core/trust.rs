@@ -51,7 +51,7 @@ use self::{
     files::{MAX_TRUSTED, Written},
     freshness::REVIEW_INTERVAL,
     leases::Leases,
-    rekey::{Decision, Rekey},
+    rekey::{Decision, Method, Rekey},
     saves::Saves,
     syncer::Syncer,
     warnings::Warnings,
@@ -420,9 +420,14 @@ impl<R> Trust<R> {
             Some(Decision::Warn { n_holders, secs_left }) => {
                 self.warn_once([Warning::RekeyPlanned { n_holders, secs_left }]);
             }
-            Some(Decision::Replace { n_holders }) => {
+            Some(Decision::Replace { n_holders, method }) => {
+                let (secrets, keys, fresh) = (&mut self.secrets, &self.keys, (self.fresh_secret)());
                 // After a refusal, the next review gives notice again.
-                let result = self.secrets.rekey(&self.keys, (self.fresh_secret)(), at.now.unix);
+                let result = match method {
+                    Method::Finish => secrets.finish_change(keys, at.now.unix),
+                    Method::Close => secrets.close_and_rekey(keys, fresh, at.now.unix),
+                    Method::Generate => secrets.rekey(keys, fresh, at.now.unix),
+                };
                 self.warn_once(result.ok().map(|()| Warning::Rekeyed { n_holders }));
                 self.commit(None, at);
             }

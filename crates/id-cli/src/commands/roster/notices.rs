@@ -88,7 +88,8 @@ fn warn_of_rekey(secs_left: Option<u64>) {
         "{change}, which cuts off clients and nodes that have only a ticket or the secret"
     ));
     stderr::hint(
-        "invite or admit those first. To replace it now, run `id-cli secret add`, `secret use` and \
+        "invite those first; an admitted node also needs --secret-operator. To replace it now, \
+         run `id-cli secret add`, `secret use` and \
          `secret remove`; to prevent it, `id-node config set keep-secret=true` on each operator",
     );
 }

@@ -131,6 +131,32 @@ impl Secrets {
         self.sign(keyring, &signer, now)
     }
 
+    /// Closes the expired invitations as every revocation does, and replaces all secrets by `fresh`.
+    pub(crate) fn close_and_rekey(
+        &mut self,
+        keys: &SigningKeys,
+        fresh: String,
+        now: Duration,
+    ) -> Result<(), Refusal> {
+        let (close, version) =
+            (RosterChange::Revoke { keys: Vec::new(), with_members: false }, self.version());
+        self.change_roster(&close, keys, fresh.clone(), now)?;
+        if self.version() == version { self.rekey(keys, fresh, now) } else { Ok(()) }
+    }
+
+    /// Uses the keyring's newest secret, and removes all others.
+    pub(crate) fn finish_change(
+        &mut self,
+        keys: &SigningKeys,
+        now: Duration,
+    ) -> Result<(), Refusal> {
+        let signer = self.signing_key(keys)?;
+        let mut keyring = self.keyring.as_deref().cloned().ok_or(Refusal::NothingAccepted)?;
+        use_newest(&mut keyring);
+        remove_accepted(&mut keyring);
+        self.sign(keyring, &signer, now)
+    }
+
     /// Founds `network` with a roster, in which this node is the only member and has `name`.
     pub(crate) fn found(
         network: Network,

@@ -82,9 +82,13 @@ impl Shelf {
             let size = Reverse(sizes.get(&group(slot)).copied());
             (it.lease_secs().is_some(), !it.is_superseded, size, it.valid.end)
         });
-        if let Some(slot) = least.map(|(slot, _)| *slot) {
-            self.take(slot);
-        }
+        let Some((slot, end)) = least.map(|(slot, it)| (*slot, it.valid.end)) else { return };
+        // An older join of the same node would otherwise pass for its last one.
+        let author = |(_, user): &Slot| user.map(|it| *it.as_bytes());
+        Arc::make_mut(&mut self.0).retain(|other, it| match author(&slot) {
+            Some(node) => author(other) != Some(node) || it.valid.end > end,
+            None => *other != slot,
+        });
     }
 
     /// Returns the lease of the reusable invitation `key`.

@@ -57,6 +57,11 @@ impl Attendance {
         }
     }
 
+    /// Returns whether no permanent member is missing.
+    pub(super) fn is_complete(self) -> bool {
+        self.n_missing == 0
+    }
+
     fn is_majority(self) -> bool {
         self.n_present > self.n_missing
     }

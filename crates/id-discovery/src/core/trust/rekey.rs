@@ -61,7 +61,20 @@ pub(super) enum Decision {
     /// Warn that the secret will be replaced in this many seconds.
     Warn { n_holders: usize, secs_left: u64 },
     /// Replace the secret.
-    Replace { n_holders: usize },
+    Replace { n_holders: usize, method: Method },
+}
+
+/// How the secret is replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Method {
+    /// Complete the change that an operator has begun. No stranded machine has its secret, and
+    /// programs may have it already.
+    Finish,
+    /// Generate a secret, and close the expired invitations so that no lease by them can be forged.
+    Close,
+    /// Only generate a secret. A missing permanent member may know of running members, which a
+    /// closure would expel.
+    Generate,
 }
 
 /// The schedule of automatic changes of the secret.
@@ -114,7 +127,8 @@ impl Rekey {
         // A roster stays current when its node is cut off with a few members.
         let responsible_since = self.responsible_since.take().unwrap_or(mono);
         let has_keyring = secrets.keyring().is_some() && secrets.unfinished().is_empty();
-        if !has_keyring || !Attendance::of(roster, &me, at.peers, now).may_decide() {
+        let attendance = Attendance::of(roster, &me, at.peers, now);
+        if !has_keyring || !attendance.may_decide() {
             return None;
         }
         self.plan = self.plan.following(secrets.networks(), secrets.version(), now);
@@ -131,7 +145,15 @@ impl Rekey {
         let due = self.plan.due?;
         if now >= due && mono >= responsible_since + notice / CONTACT_DIVISOR {
             self.plan.due = None;
-            return Some(Decision::Replace { n_holders });
+            let newest = self.plan.secrets.last().map_or(0, |(_, since)| *since);
+            let method = if roster.stranded(newest, now).is_empty() {
+                Method::Finish
+            } else if attendance.is_complete() {
+                Method::Close
+            } else {
+                Method::Generate
+            };
+            return Some(Decision::Replace { n_holders, method });
         }
         let secs_left = due.saturating_sub(now);
         (self.warned.replace(due) != Some(due)).then_some(Decision::Warn { n_holders, secs_left })

@@ -5,13 +5,17 @@
 use std::{collections::BTreeSet, ops::Range};
 
 use id_proto::{
+    SecretChange,
     iroh_base::SecretKey,
     roster::{RosterChange, RosterInvitation},
 };
 use rand::RngExt;
 
 use super::{Answer, Fleet, START};
-use crate::core::trust::{Change, Warning};
+use crate::core::{
+    roster::InviteState,
+    trust::{Change, Warning},
+};
 
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
@@ -304,4 +308,46 @@ fn operator_with_a_wrong_clock_causes_no_change() {
         assert!(history.notices().is_empty(), "{n_days}");
         history.check_no_change();
     }
+}
+
+#[test]
+fn change_closes_the_expired_invitation() {
+    let mut history = History::without_guest(1);
+    history.pass(3 * 24);
+    history.check_one_change(SENIOR);
+    let roster = history.fleet.secrets(SERVER).unwrap().roster().unwrap();
+    let invite = &roster.invitations()[&history.invitations[0].0.key.public()];
+    assert_eq!(invite.state(history.fleet.now.as_secs()), InviteState::Revoked);
+}
+
+#[test]
+fn manual_change_is_finished_unless_the_guest_may_have_its_secret() {
+    for (hours_before, is_finished) in [(36, true), (6, false)] {
+        let mut history = History::without_guest(1);
+        history.pass(hours_before);
+        for step in [SecretChange::Add(Some("second".to_owned())), SecretChange::Use] {
+            assert_eq!(history.fleet.command(SENIOR, Change::Secrets(step)), Answer::Confirmed);
+        }
+        history.fleet.run_for(20);
+        history.pass(3 * 24);
+        history.check_one_change(SENIOR);
+        assert_eq!(history.secret(SERVER) == "second", is_finished);
+        assert!(history.fleet.secrets(SERVER).unwrap().wanted().accepted.is_empty());
+    }
+}
+
+/// The operator takes the workers for stranded, but the server has their renewals.
+#[test]
+fn change_during_a_partition_expels_no_worker() {
+    let mut history = History::new(1, 1);
+    (SERVER..WORKERS.end).for_each(|at| history.fleet.machines[at].side = 1);
+    for _ in 0..12 {
+        history.pass(6);
+        history.fleet.run_for(1500);
+    }
+    assert_eq!(history.changes().len(), 1);
+    history.fleet.machines.iter_mut().for_each(|it| it.side = 0);
+    history.fleet.run_for(900);
+    history.pass(2 * 24);
+    history.check_members();
 }
