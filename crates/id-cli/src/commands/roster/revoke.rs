@@ -151,8 +151,10 @@ async fn check_closure(operator: &mut Operator, keys: &BTreeSet<PublicKey>) -> R
     if !only_closes || !has_others || !roster.operators().contains(&me) {
         return Ok(());
     }
-    let is_in_touch =
-        |secrets: &Secrets| secrets.members.iter().any(|(id, it)| *id != me && it.is_live());
+    let others: Vec<_> = roster.members(now).map(|(id, _)| *id).filter(|id| *id != me).collect();
+    let is_in_touch = |secrets: &Secrets| {
+        others.iter().any(|id| secrets.members.get(id).is_some_and(|it| it.is_live()))
+    };
     // A node that has just started may still be joining.
     if is_in_touch(&operator.ask().await?) || is_in_touch(&Presence::of(operator).await?.1) {
         return Ok(());
