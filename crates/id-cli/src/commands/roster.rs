@@ -1,5 +1,6 @@
 //! `invite`, `members`, `revoke` and `operators`: the roster of this machine's network.
 
+mod admit;
 mod adopt;
 mod invite;
 mod listing;
@@ -102,7 +103,7 @@ async fn admit(operator: &mut Operator, args: AdmitArgs) -> Result<Exit> {
     let name = match (args.name, ephemeral) {
         (Some(name), _) => Some(name),
         (None, Some(member)) => member.name.clone(),
-        (None, None) => operator.ask().await?.name(&node).map(str::to_owned),
+        (None, None) => admit::announced_name(&before, &operator.ask().await?, &node)?,
     };
     operator.change_roster(&RosterChange::Admit(vec![(node, name.clone())])).await?;
     let secrets = operator.ask().await?;
@@ -118,7 +119,7 @@ async fn admit(operator: &mut Operator, args: AdmitArgs) -> Result<Exit> {
         let old = sanitize::text(old);
         stderr::note(&format!("the name {old} is free: update the rules that have allow={old}"));
     }
-    Ok(secrets.report_unfinished())
+    admit::report(operator, &secrets, node).await
 }
 
 /// Returns the error for a name that matches several `candidates`.

@@ -198,6 +198,21 @@ async fn ephemeral_member_becomes_permanent_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn isolated_operator_closes_an_invitation_only_by_force() {
+    let cellar = Cellar::start().await;
+    cellar.succeeds("invite --name unused --reusable");
+    cellar.succeeds("revoke --invitation unused");
+    let id = cellar.invited("invite --name web --reusable").await;
+    let refused = run(cellar.command("revoke --invitation web --timeout 1"));
+    assert!(refused.code == Some(1) && refused.err.contains("--force"), "{}", refused.err);
+    assert!(run(cellar.command("members --json --timeout 1")).out.contains(r#""state": "open""#));
+    cellar.succeeds("revoke --invitation web --force");
+    assert!(!run(cellar.command("members --json --timeout 1")).out.contains(r#""state": "open""#));
+    assert_eq!(cellar.node.roster().unwrap().role(&id, 0), Some("ephemeral"));
+    cellar.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn forward_refuses_a_short_id_and_warns_of_an_unknown_name() {
     let cellar = Cellar::start().await;
     let short =

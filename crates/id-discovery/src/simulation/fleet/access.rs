@@ -28,11 +28,7 @@ use self::{
 };
 use super::{Answer, Fleet, START, seeds_by_hand};
 use crate::{
-    core::{
-        keyring::{Refusal, Secrets},
-        roster::RosterRefusal,
-        trust::Change,
-    },
+    core::{keyring::Secrets, trust::Change},
     simulation::stand_ins::Disk,
 };
 
@@ -234,7 +230,6 @@ impl History {
             return;
         }
         self.fleet.note(format_args!("{by} revokes {orders:?}"));
-        let earlier = self.model().orders.clone();
         self.model().orders.extend(orders);
         self.observe();
         let change = RosterChange::Revoke { keys, with_members: false };
@@ -242,13 +237,6 @@ impl History {
             Answer::Confirmed => {
                 self.unconfirmed[by].retain(|it| !orders.contains(it));
                 self.model().saved[by].extend(orders);
-            }
-            // The closure of an invitation waits for a current roster, but no machine's revocation.
-            Answer::Refused(Refusal::Roster(RosterRefusal::Outdated))
-                if orders.iter().all(|it| matches!(it, Order::Invitation(_))) =>
-            {
-                self.fleet.note("that is refused");
-                self.model().orders = earlier;
             }
             Answer::Refused(why) => self.fleet.fail(format_args!("{by} cannot revoke: {why}")),
             Answer::Unsaved | Answer::None => {
