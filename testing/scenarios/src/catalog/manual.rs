@@ -55,7 +55,7 @@ executed! {
     ROSTER:          "guides/private-network",      6;
     PROMETHEUS:      "guides/prometheus",           3;
     RELAYS:          "guides/relays",               6;
-    REVOCATION:      "guides/revocation",           4;
+    REVOCATION:      "guides/revocation",           5;
     SCRIPTS:         "guides/scripts",              7;
     SERVICES:        "guides/services",             10;
     SETTINGS:        "guides/settings",             4;

@@ -9,7 +9,7 @@ use crate::{catalog::manual, report::Finding, world::World};
 pub(crate) fn roster(world: &mut World) -> Result<Finding> {
     let [cellar, attic, laptop] = machines(world, ["cellar", "attic", "laptop"]);
     let [init, invite, join, members, promote, reusable] = manual::ROSTER.commands()?;
-    let [revoke, add, switch, remove] = manual::REVOCATION.commands()?;
+    let [revoke, keep, add, switch, remove] = manual::REVOCATION.commands()?;
     let founder = cellar.start_node(&init)?;
     founder.hear(&["founded office as cellar"])?;
     cellar.run(&invite)?;
@@ -55,6 +55,8 @@ pub(crate) fn roster(world: &mut World) -> Result<Finding> {
     cellar.run(&reusable)?;
     let _web = outsider.start_node("id-node join --file ../cellar/web.invitation")?;
     cellar.eventually(&members, &["web-", " up ", "ephemeral"])?;
+    cellar.run(&keep)?;
+    cellar.eventually("id-node config show", &["keep-secret", "true"])?;
     Ok(Finding::count(0))
 }
 
