@@ -296,9 +296,10 @@ impl Call {
             ),
             Refusal::NotForwarded => (Exit::Failure, "connect to its port directly"),
             Refusal::UnknownKey => (Exit::Failure, add_key.as_str()),
-            Refusal::NotMember => {
-                (Exit::Failure, "check `id-cli members`; an operator can admit an unlisted node")
-            }
+            Refusal::NotMember => (
+                Exit::Failure,
+                "check `id-cli members`, where an operator can admit an unlisted node; without a roster, check `id-cli secret status`",
+            ),
             _ => (Exit::Failure, "try again later"),
         };
         CliError {

@@ -53,7 +53,7 @@ pub(crate) async fn run(args: TicketArgs, ctx: &CommandContext) -> Result<Exit> 
     let roster = ask.network.is_private().then(|| ctx.local().roster()).flatten();
     if roster.is_some_and(|it| it.topic() == ask.network.topic()) {
         stderr::note(
-            "the ticket works until the secret changes, which happens by itself when a former member \
+            "the ticket works until the secret changes, which can happen by itself when a former member \
              holds it; for lasting access, use `id-cli invite`",
         );
     }

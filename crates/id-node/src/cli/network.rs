@@ -14,10 +14,10 @@ use crate::{
 pub(crate) fn enter(settings: &Settings, dir: &DataDir) -> Result<Settings> {
     let path = dir.path();
     let (last, before) = (last_network(path)?, Snapshot::take(path)?);
-    let is_unknown =
-        !before.stored.knows(&settings.network) && !before.stored.has_left(&settings.network);
-    let (network, is_replaced) =
-        enrolment::start(dir, &settings.secrets(settings.network.clone())?)?;
+    let secrets = settings.secrets(settings.network.clone())?;
+    let mut given = secrets.accepted.iter().chain([&secrets.network]);
+    let is_unknown = !given.any(|it| before.stored.knows(it) || before.stored.has_left(it));
+    let (network, is_replaced) = enrolment::start(dir, &secrets)?;
     let is_changed = last != Some(network.invitation());
     if is_changed && let Some(last) = last {
         warnings::warn_of_change(&last, &network);
@@ -31,7 +31,7 @@ pub(crate) fn enter(settings: &Settings, dir: &DataDir) -> Result<Settings> {
     if has_switched && is_unknown && before.stored.topic() == Some(network.topic()) {
         note(
             "this secret selects another network of the same name; if only the secret has changed, \
-             stop the node, and move `blobs` and `saved.toml` back from the last previous-N",
+             start once with the old one as --accept-secret-file, which restores the files and settings",
         );
     }
     if !is_outdated {

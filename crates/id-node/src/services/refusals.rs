@@ -58,9 +58,11 @@ impl Cause {
             ),
             Self::UnvouchedName => format!(
                 "the caller has chosen a name that rules ignore: run `id-cli members admit {peer} \
-                 --name NAME` on an operator, or add allow={peer} to the service"
+                 --name NAME` on an operator, or give the service a further allow={peer}"
             ),
-            Self::Rule => format!("no allow= of the service matches the caller: add allow={peer}"),
+            Self::Rule => format!(
+                "no allow= of the service matches the caller: add allow={peer}, and repeat the others"
+            ),
             Self::NotForwarded => "the service has forward=false: set forward=true".to_owned(),
         }
     }

@@ -125,7 +125,7 @@ pub(super) fn check_public_on_purpose(
         None => return Ok(()),
     };
     bail!(
-        "{sign}, and this node has none yet: run `id-node join` or `id-node init` for a private \
+        "{sign}, and this node is in no network yet: run `id-node join` or `id-node init` for a private \
          network, or use --topic {DEFAULT_TOPIC} (in the file, `topic = \"{DEFAULT_TOPIC}\"`) for the \
          public one"
     )

@@ -126,6 +126,21 @@ async fn leaving_a_private_network_must_be_explicit() {
 }
 
 #[tokio::test]
+async fn only_an_unknown_secret_is_called_another_network() {
+    let home = tempfile::tempdir().unwrap();
+    let (dir, old) = (home.path().join("data"), home.path().join("old"));
+    fs::write(&old, "first").unwrap();
+    let office = |secret| at(&dir).args(["--topic", "office", "--topic-secret", secret]);
+    joined(&dir, office("first")).await;
+    let changed = office("second").args(["--accept-secret-file", text(&old)]);
+    for (node, is_other) in [(changed, false), (office("third"), true)] {
+        let node = node.start().await;
+        assert_eq!(node.log().contains("selects another network"), is_other, "{}", node.log());
+        node.terminate().await.assert_code(0);
+    }
+}
+
+#[tokio::test]
 async fn configured_node_enters_the_public_network_only_by_name() {
     let home = tempfile::tempdir().unwrap();
     let [edited, untouched] =

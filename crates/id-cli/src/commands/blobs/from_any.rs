@@ -125,7 +125,7 @@ async fn collect<'a>(
 
 fn needs_hash(name: &BlobKey) -> CliError {
     CliError::usage(format!(
-        "--from any needs a hash in a public network: anyone can offer a {name}"
+        "--from any needs a hash in a public network: anyone can offer a file called {name}"
     ))
     .with_hint("give the hash that `put` has printed, or --from with the id of a node")
 }
