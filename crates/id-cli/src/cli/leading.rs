@@ -114,6 +114,9 @@ mod tests {
                 if path[0] == "peers" && arg.get_long() == Some("key") {
                     required.push(format!("--discover-to={ID}"));
                 }
+                if path[0] == "revoke" && arg.get_long() == Some("force") {
+                    required.push("--invitation=web".to_owned());
+                }
                 let parse_at = |at: usize| {
                     let words = [&path[..at], &option, &path[at..], &required].concat();
                     let words: Vec<_> = words.iter().map(String::as_str).collect();
