@@ -51,6 +51,9 @@ pub(crate) enum Purpose {
     /// Like `Query`, for a diagnostic command. The node may also be named by an announced IP
     /// address, although any peer could announce that address.
     Diagnose,
+    /// Like `Query`, for a command that takes the node's word on a file. Among strangers, only a whole
+    /// id denotes that node.
+    Fetch,
     /// The command forgets the node, so a gone node is preferred.
     Forget,
     /// The command changes the node's rights, so neither a live nor a gone node is preferred, and a
@@ -76,6 +79,7 @@ struct Node {
     /// the local node reached it.
     sockets: Vec<SocketAddr>,
     network_tag: NetworkTag,
+    is_private: bool,
     presence: Presence,
 }
 
@@ -93,6 +97,7 @@ impl Known {
                 addr,
                 sockets: Vec::new(),
                 network_tag,
+                is_private: network.is_private(),
                 presence: Presence::Live,
             };
             Some((peer.node_id.clone(), node))
@@ -132,7 +137,14 @@ impl Known {
             let sockets = peer.endpoint_addr().ip_addrs().copied().collect();
             (
                 peer.node_id.to_string(),
-                Node { name: peer.name.clone(), addr, sockets, network_tag, presence },
+                Node {
+                    name: peer.name.clone(),
+                    addr,
+                    sockets,
+                    network_tag,
+                    is_private: network.is_private(),
+                    presence,
+                },
             )
         });
         Self { nodes: nodes.collect() }
@@ -175,6 +187,7 @@ impl Known {
                 addr,
                 sockets: Vec::new(),
                 network_tag,
+                is_private: network.is_private(),
                 presence,
             });
             node.name = name.or(node.name.take());
@@ -193,10 +206,18 @@ impl Known {
         if purpose == Purpose::Authorize && all.iter().any(|it| how(it) != strongest) {
             return Some(Err(ambiguous(called, &all)));
         }
+        if purpose == Purpose::Fetch && !is_id(called) && all.iter().any(|it| !it.1.is_private) {
+            let error = format!(
+                "--from needs a whole node id in a public network: anyone can pose as `{called}`"
+            );
+            return Some(Err(
+                CliError::usage(error).with_hint("`id-cli status` on that machine prints its id")
+            ));
+        }
         all.retain(|it| how(it) == strongest);
         let rank = |node: &Node| match (purpose, node.presence) {
             (_, Presence::Former) => 2,
-            (Purpose::Query | Purpose::Diagnose, Presence::Gone)
+            (Purpose::Query | Purpose::Fetch | Purpose::Diagnose, Presence::Gone)
             | (Purpose::Forget, Presence::Live) => 1,
             _ => 0,
         };
@@ -204,8 +225,8 @@ impl Known {
         let (found, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| rank(it.1) == best);
         let [(_, node)] = found[..] else { return Some(Err(ambiguous(called, &found))) };
         let earlier = others.iter().find(|(_, it)| it.presence == Presence::Gone);
-        if let Some((id, _)) =
-            earlier.filter(|_| matches!(purpose, Purpose::Query | Purpose::Diagnose))
+        if let Some((id, _)) = earlier
+            .filter(|_| matches!(purpose, Purpose::Query | Purpose::Fetch | Purpose::Diagnose))
         {
             stderr::warning(&namesake(called, id));
         }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use id_client::id_proto::{BlobName, ParsePeerError};
 
 use super::{NetworkArgs, NodeArg, NodeArgs, ReplArgs, parse_duration};
-use crate::progress::ProgressMode;
+use crate::{known::Purpose, progress::ProgressMode};
 
 const PUT_EXAMPLES: &str = "\
 Examples:
@@ -98,7 +98,7 @@ impl BlobCommand {
                     Some(From::Node(node)) => Some(node),
                     Some(From::Any) | None => None,
                 };
-                NodeArgs::query(node, &mut ask.network)
+                NodeArgs { purpose: Purpose::Fetch, ..NodeArgs::query(node, &mut ask.network) }
             }
             Self::Ls(LsArgs { at, .. })
             | Self::Rm(RmArgs { at, .. })
@@ -190,7 +190,8 @@ pub(crate) struct GetArgs {
 
     /// Node to fetch from, or `any` for any peer that has it [default: this machine's node]
     ///
-    /// `any` fails if peers have different files of that name. In a public network, it needs a hash.
+    /// `any` fails if peers have different files of that name. In a public network, it needs a hash,
+    /// and a node needs its whole id.
     #[arg(long, value_name = "NODE|any")]
     pub(crate) from: Option<From>,
 

@@ -1,5 +1,7 @@
 //! The options of `peers` that would give a wrong result among strangers.
 
+use std::env;
+
 use id_client::id_proto::{DEFAULT_TOPIC, Network};
 
 use super::{OutputSettings, ticket};
@@ -33,8 +35,9 @@ pub(super) fn check(
 fn check_fallback(args: &PeersArgs, local: &LocalNode) -> Result<(), CliError> {
     let needs_network =
         |option| CliError::no_source(format!("{}, and {option} needs a network", local.missing()));
-    let error = if !args.crawl.bootstrap.is_empty() && args.crawl.bootstrap_peers().next().is_none()
-    {
+    let has_bootstrap =
+        !args.crawl.bootstrap.is_empty() || env::var_os("ID_CLI_BOOTSTRAP").is_some();
+    let error = if has_bootstrap && args.crawl.bootstrap_peers().next().is_none() {
         CliError::usage("--bootstrap names no peer")
     } else if !args.expect.is_empty() {
         needs_network("--expect")

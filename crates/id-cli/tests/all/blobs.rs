@@ -225,12 +225,23 @@ async fn from_any_needs_holders_to_agree() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn from_any_needs_a_hash_in_a_public_network() {
+async fn from_needs_a_hash_or_an_id_in_a_public_network() {
     let nodes = Nodes::keepers_in(2, &Network::public()).await;
     let hash = put_on(&nodes, 1, "setup.sh", b"true").await;
     let refused = nodes.id_cli(&["cat", "setup.sh", "--from", "any"]);
     assert_eq!((refused.code, &*refused.out), (Some(2), ""), "{}", refused.err);
     assert_eq!(ok(nodes.id_cli(&["cat", &hash, "--from", "any"])), "true");
+
+    let id = nodes.nodes[1].id().to_string();
+    for called in ["node 1", &id[..10]] {
+        let refused = nodes.id_cli(&["cat", "setup.sh", "--from", called]);
+        assert!(
+            refused.code == Some(2) && refused.err.contains("whole node id"),
+            "{}",
+            refused.err
+        );
+    }
+    assert_eq!(ok(nodes.id_cli(&["cat", "setup.sh", "--from", &id])), "true");
 
     let other_hash = "ab".repeat(32);
     put_on(&nodes, 1, &other_hash, b"named like a hash").await;

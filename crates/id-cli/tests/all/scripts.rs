@@ -192,8 +192,11 @@ async fn filters_without_a_node_need_a_named_network() {
         }
     }
     assert_eq!(peers(&["--bootstrap", &addr]).code, Some(0));
-    let empty = peers(&["--bootstrap", ""]);
-    assert!(empty.code == Some(2) && empty.err.contains("names no peer"), "{}", empty.err);
+    let mut by_variable = id_cli(home.path(), ["peers", "--rpc", "--no-relay"]);
+    by_variable.env("ID_CLI_BOOTSTRAP", "");
+    for empty in [peers(&["--bootstrap", ""]), support::run(by_variable)] {
+        assert!(empty.code == Some(2) && empty.err.contains("names no peer"), "{}", empty.err);
+    }
     nodes.stop().await;
 }
 

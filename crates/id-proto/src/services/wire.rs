@@ -48,7 +48,7 @@ pub enum Refusal {
     Failing,
     #[error("the service is draining")]
     Draining,
-    #[error("this member is not allowed to use the service")]
+    #[error("this node is not allowed to use the service")]
     NotAllowed,
     #[error("the service is listed, but not forwarded")]
     NotForwarded,

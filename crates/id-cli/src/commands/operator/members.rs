@@ -294,7 +294,12 @@ impl Secrets {
     pub(crate) fn gone_notice(&self) -> Option<String> {
         self.keyring.as_ref().filter(|it| it.secrets.len() > 1)?;
         let names = self.names(|id, member| !member.is_live() && self.lacks(id, member))?;
-        Some(format!("gone, and will receive the new secret when they return: {names}"))
+        // Started with a secret that it has never had, a node sets its files and settings aside.
+        let caution = match self.roster {
+            Some(_) => "",
+            None => "; until then, leave the old secret in their settings",
+        };
+        Some(format!("gone, and will receive the new secret when they return: {names}{caution}"))
     }
 
     /// Describes the nodes that still accept an older secret than the one in use, if any.
