@@ -10,14 +10,30 @@ use super::secrets::read;
 const NAMES: [&str; 7] =
     ["id_rsa", "id_dsa", "id_ecdsa", "id_ecdsa_sk", "id_ed25519", "id_ed25519_sk", "secring.gpg"];
 const EXTENSIONS: [&str; 6] = ["key", "p12", "pfx", "ppk", "jks", "keystore"];
+/// The ends of the paths at which common programs keep passwords and tokens.
+const CREDENTIALS: [&str; 11] = [
+    ".aws/credentials",
+    ".docker/config.json",
+    ".kube/config",
+    ".git-credentials",
+    ".netrc",
+    ".pgpass",
+    ".pypirc",
+    "key4.db",
+    "logins.json",
+    "Login Data",
+    ".cargo/credentials.toml",
+];
 /// Shortest line of base64 that counts as a key. Origin: PEM wraps lines at 64 characters, and no
 /// key is shorter.
 const MIN_BODY_LEN: usize = 64;
 
-/// Returns whether `file` is or contains a private key. Keys are small, unlike the presentations
-/// that share the extension `.key`.
+/// Returns whether `file` is or contains a private key, or is a known store of passwords. Keys are
+/// small, unlike the presentations that share the extension `.key`.
 pub(super) fn is_private_key(file: &Path) -> bool {
-    read(file).is_some_and(|text| has_key_name(file) || has_pem_key(&text) || has_age_key(&text))
+    CREDENTIALS.iter().any(|end| file.ends_with(end))
+        || read(file)
+            .is_some_and(|text| has_key_name(file) || has_pem_key(&text) || has_age_key(&text))
 }
 
 fn has_key_name(file: &Path) -> bool {
@@ -53,6 +69,7 @@ mod tests {
         let pem =
             |label, body: &str| format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----");
         let body = "A".repeat(64);
+        fs::create_dir(dir.path().join(".aws")).unwrap();
         for (name, text, is_key) in [
             ("id_ed25519", String::new(), true),
             ("client.P12", "binary".to_owned(), true),
@@ -62,6 +79,9 @@ mod tests {
             ("both.pem", pem("CERTIFICATE", &body) + &pem("EC PRIVATE KEY", &body), true),
             ("account.json", format!("{:?}", pem("PRIVATE KEY", &body)), true),
             ("keys.txt", "# created\nAGE-SECRET-KEY-1QQ".to_owned(), true),
+            (".aws/credentials", "[default]".to_owned(), true),
+            ("key4.db", "x".repeat(1 << 20), true),
+            ("credentials", "of a witness".to_owned(), false),
             ("id_ed25519.pub", format!("ssh-ed25519 {body}"), false),
             ("chain.pem", pem("CERTIFICATE", &body), false),
             ("manual.md", pem("PRIVATE KEY", "…") + &body, false),
