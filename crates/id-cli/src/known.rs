@@ -51,9 +51,9 @@ pub(crate) enum Purpose {
     /// Like `Query`, for a diagnostic command. The node may also be named by an announced IP
     /// address, although any peer could announce that address.
     Diagnose,
-    /// Like `Query`, for a command that takes the node's word on a file. Among strangers, only a whole
-    /// id denotes that node.
-    Fetch,
+    /// Like `Query`, for a command that gives the node a file, or takes its word on one. Among
+    /// strangers, only a whole id denotes that node.
+    Transfer,
     /// The command forgets the node, so a gone node is preferred.
     Forget,
     /// The command changes the node's rights, so neither a live nor a gone node is preferred, and a
@@ -80,6 +80,8 @@ struct Node {
     sockets: Vec<SocketAddr>,
     network_tag: NetworkTag,
     is_private: bool,
+    /// Whether it has taken the name of a revoked or renamed machine.
+    is_namesake: bool,
     presence: Presence,
 }
 
@@ -98,6 +100,7 @@ impl Known {
                 sockets: Vec::new(),
                 network_tag,
                 is_private: network.is_private(),
+                is_namesake: false,
                 presence: Presence::Live,
             };
             Some((peer.node_id.clone(), node))
@@ -143,6 +146,7 @@ impl Known {
                     sockets,
                     network_tag,
                     is_private: network.is_private(),
+                    is_namesake: false,
                     presence,
                 },
             )
@@ -188,12 +192,18 @@ impl Known {
                 sockets: Vec::new(),
                 network_tag,
                 is_private: network.is_private(),
+                is_namesake: false,
                 presence,
             });
             node.name = name.or(node.name.take());
             if presence == Presence::Former {
                 node.presence = presence;
             }
+        }
+        let Some(roster) = roster else { return };
+        for node in self.nodes.values_mut().filter(|it| it.presence != Presence::Former) {
+            let inherits = |name: &str| roster.would_inherit(&node.addr.id, name, unix_now());
+            node.is_namesake = node.name.as_deref().is_some_and(inherits);
         }
     }
 
@@ -206,9 +216,9 @@ impl Known {
         if purpose == Purpose::Authorize && all.iter().any(|it| how(it) != strongest) {
             return Some(Err(ambiguous(called, &all)));
         }
-        if purpose == Purpose::Fetch && !is_id(called) && all.iter().any(|it| !it.1.is_private) {
+        if purpose == Purpose::Transfer && !is_id(called) && all.iter().any(|it| !it.1.is_private) {
             let error = format!(
-                "--from needs a whole node id in a public network: anyone can pose as `{called}`"
+                "a transfer needs a whole node id in a public network: anyone can pose as `{called}`"
             );
             return Some(Err(
                 CliError::usage(error).with_hint("`id-cli status` on that machine prints its id")
@@ -217,16 +227,24 @@ impl Known {
         all.retain(|it| how(it) == strongest);
         let rank = |node: &Node| match (purpose, node.presence) {
             (_, Presence::Former) => 2,
-            (Purpose::Query | Purpose::Fetch | Purpose::Diagnose, Presence::Gone)
+            (Purpose::Query | Purpose::Transfer | Purpose::Diagnose, Presence::Gone)
             | (Purpose::Forget, Presence::Live) => 1,
             _ => 0,
         };
         let best = all.iter().map(|(_, node)| rank(node)).min()?;
         let (found, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| rank(it.1) == best);
-        let [(_, node)] = found[..] else { return Some(Err(ambiguous(called, &found))) };
+        let [(id, node)] = found[..] else { return Some(Err(ambiguous(called, &found))) };
+        if node.is_namesake
+            && strongest == Some(Match::Name)
+            && matches!(purpose, Purpose::Transfer | Purpose::Authorize)
+        {
+            let id = short_id(id);
+            let error = CliError::usage(format!("`{called}`: {}", taken_name(id)));
+            return Some(Err(error.with_hint(format!("if you mean that node, give its id, {id}"))));
+        }
         let earlier = others.iter().find(|(_, it)| it.presence == Presence::Gone);
         if let Some((id, _)) = earlier
-            .filter(|_| matches!(purpose, Purpose::Query | Purpose::Fetch | Purpose::Diagnose))
+            .filter(|_| matches!(purpose, Purpose::Query | Purpose::Transfer | Purpose::Diagnose))
         {
             stderr::warning(&namesake(called, id));
         }
@@ -318,6 +336,11 @@ impl Match {
 /// Returns whether `called` is the node's name or a prefix of its id.
 pub(crate) fn is_called(id: &str, name: Option<&str>, called: &str) -> bool {
     Match::of(id, name, called).is_some()
+}
+
+/// Explains why a name does not denote the node with this short id.
+pub(crate) fn taken_name(id: &str) -> String {
+    format!("{id} has taken that name from a revoked or renamed machine")
 }
 
 /// Returns whether `text` has the form of a whole node id.

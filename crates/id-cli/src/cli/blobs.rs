@@ -92,13 +92,16 @@ pub(crate) enum BlobCommand {
 impl BlobCommand {
     pub(super) fn node_args(&mut self) -> NodeArgs<'_> {
         match self {
-            Self::Put(args) => NodeArgs::query(&mut args.to, &mut args.ask.network),
+            Self::Put(args) => NodeArgs {
+                purpose: Purpose::Transfer,
+                ..NodeArgs::query(&mut args.to, &mut args.ask.network)
+            },
             Self::Get(GetArgs { from, ask, .. }) | Self::Cat(CatArgs { from, ask, .. }) => {
                 let node = match from {
                     Some(From::Node(node)) => Some(node),
                     Some(From::Any) | None => None,
                 };
-                NodeArgs { purpose: Purpose::Fetch, ..NodeArgs::query(node, &mut ask.network) }
+                NodeArgs { purpose: Purpose::Transfer, ..NodeArgs::query(node, &mut ask.network) }
             }
             Self::Ls(LsArgs { at, .. })
             | Self::Rm(RmArgs { at, .. })

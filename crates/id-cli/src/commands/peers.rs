@@ -71,12 +71,22 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     }
     // From here on, Ctrl-C exits at once.
     drop(interrupt);
-    let dir = settings.local_dir.as_deref().filter(|_| settings.output.format == Format::Table);
+    let is_table = settings.output.format == Format::Table;
+    let dir =
+        settings.local_dir.as_deref().filter(|_| is_table || !settings.output.expected.is_empty());
     let roster = dir.and_then(|dir| id_node::data_dir::roster(dir, unix_now()));
     if let Some(roster) = roster.filter(|it| it.topic() == settings.network.topic()) {
-        outcome
-            .extras
-            .mark_unlisted(&outcome.document, |id| roster.member(id, unix_now()).is_some());
+        let now = unix_now();
+        if is_table {
+            outcome.extras.mark_unlisted(&outcome.document, |id| roster.member(id, now).is_some());
+        }
+        let named =
+            outcome.document.peers.iter().filter_map(|it| Some((&it.node_id, it.name.as_ref()?)));
+        let named = named.filter(|(_, name)| settings.output.expected.contains(name));
+        let inherits =
+            |id: &str, name| id.parse().is_ok_and(|id| roster.would_inherit(&id, name, now));
+        outcome.namesakes =
+            named.filter(|(id, name)| inherits(id, name.as_str())).map(|it| it.0.clone()).collect();
     }
     let hidden = printer.hidden_note(&outcome.document, &outcome.extras);
     printer.finish(&outcome.document, &outcome.extras)?;
@@ -278,4 +288,6 @@ struct Outcome {
     silence: Option<Silence>,
     /// The standing of a node that lists only itself, if it explains that.
     lone: Option<Standing>,
+    /// The ids of the peers that have taken an expected name from a revoked or renamed machine.
+    namesakes: Vec<String>,
 }

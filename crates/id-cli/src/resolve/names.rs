@@ -39,7 +39,7 @@ impl<'a> Names<'a> {
     pub(super) async fn find(&mut self, name: &str) -> Result<Option<PeerRef>, CliError> {
         let purpose = self.purpose;
         // The last `peers` found only live nodes.
-        if [Purpose::Query, Purpose::Fetch].contains(&purpose)
+        if [Purpose::Query, Purpose::Transfer].contains(&purpose)
             && let Some(found) = self.ctx.listed().and_then(|it| it.find(name, purpose))
         {
             return found.map(Some);

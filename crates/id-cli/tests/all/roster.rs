@@ -85,10 +85,15 @@ impl Cellar {
 
     /// Runs the command `line`, and joins a new key with the invitation that it prints.
     async fn invited(&self, line: &str) -> PublicKey {
+        self.invited_as(line, None).await
+    }
+
+    /// Like [`Self::invited`], for a machine that asks for this name.
+    async fn invited_as(&self, line: &str, name: Option<&str>) -> PublicKey {
         let invitation: RosterInvitation = self.succeeds(line).out.trim().parse().unwrap();
         let endpoint = endpoint::bind(on_loopback()).await.unwrap();
         let voucher = Voucher::sign(&invitation.key, invitation.roster, &endpoint.id());
-        let join = RecordAction::Join { voucher, name: None };
+        let join = RecordAction::Join { voucher, name: name.map(str::to_owned) };
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
         let join = SignedRecord::sign(invitation.roster, join, now, endpoint.secret_key()).unwrap();
         let session = Client::new(endpoint.clone()).connect(self.node.endpoint().addr());
@@ -179,6 +184,21 @@ async fn failed_invitation_reserves_no_name() {
     let taken = run(cellar.command("invite --name attic"));
     assert_eq!((taken.code, &*taken.out), (Some(1), ""), "{}", taken.err);
     assert_eq!(cellar.node.roster().unwrap().invitations().len(), 1);
+    cellar.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn past_name_denotes_a_visitor_only_once_it_is_assigned() {
+    let cellar = Cellar::start().await;
+    cellar.invited("invite --name laptop").await;
+    cellar.succeeds("revoke laptop --yes");
+    let visitor = cellar.invited_as("invite", Some("laptop")).await;
+    for line in ["operators add laptop", "cat notes --from laptop"] {
+        let refused = run(cellar.command(line));
+        assert!(refused.code == Some(2) && refused.err.contains("has taken"), "{}", refused.err);
+    }
+    cellar.succeeds(&format!("members admit {visitor} --name laptop"));
+    assert!(cellar.succeeds("revoke laptop --yes").err.contains(&visitor.to_string()[..10]));
     cellar.node.shutdown().await;
 }
 

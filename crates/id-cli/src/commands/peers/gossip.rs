@@ -99,6 +99,7 @@ impl Search<'_> {
             not_handed: None,
             silence,
             lone: None,
+            namesakes: Vec::new(),
         })
     }
 

@@ -123,6 +123,7 @@ impl Search<'_> {
             not_handed: None,
             silence: None,
             lone,
+            namesakes: Vec::new(),
         })
     }
 

@@ -11,7 +11,7 @@ use crate::{
     commands::{hint, loopback_hint, node_state::incomplete},
     exit::Exit,
     filter::PeerFilter,
-    known::{Match, namesake},
+    known::{Match, namesake, taken_name},
     output::{Format, short_duration, short_id},
     settings::{OutputSettings, PeersSettings},
     stderr,
@@ -182,7 +182,9 @@ fn missing(called: &str, outcome: &Outcome) -> Option<String> {
     let mut listed =
         document.peers.iter().filter(|peer| is_it(&peer.name, &peer.node_id)).peekable();
     let first = listed.peek().copied();
-    if listed.any(|peer| peer.is_up(extras)) {
+    let is_namesake =
+        |peer: &Peer| best == Some(Match::Name) && outcome.namesakes.contains(&peer.node_id);
+    if listed.any(|peer| peer.is_up(extras) && !is_namesake(peer)) {
         return None;
     }
     let gone = extras.absence.iter().flat_map(|absence| &absence.gone);
@@ -190,6 +192,7 @@ fn missing(called: &str, outcome: &Outcome) -> Option<String> {
         .filter(|peer| is_it(&peer.name, &peer.node_id))
         .min_by(|a, b| a.gone_secs.total_cmp(&b.gone_secs));
     let how = match (first, gone) {
+        (Some(peer), _) if is_namesake(peer) => taken_name(short_id(&peer.node_id)),
         (Some(peer), _) => peer.presence(extras).into_owned(),
         (None, Some(peer)) => {
             format!("{} {} ago", peer.presence(), short_duration(peer.gone_secs as u64))
@@ -368,6 +371,7 @@ mod tests {
             not_handed: None,
             silence: None,
             lone: None,
+            namesakes: Vec::new(),
         }
     }
 
@@ -438,6 +442,17 @@ mod tests {
         let gone = &outcome.extras.absence.as_ref().unwrap().gone[0].node_id[..8];
         assert_eq!(missed(gone), format!("`{gone}` is missing: lost 1h00m ago"));
         assert_eq!(missed("attic"), "`attic` is missing: unknown peer");
+    }
+
+    #[test]
+    fn namesake_is_expected_only_by_its_id() {
+        let (document, extras) = (samples::partial(), samples::extras());
+        let ash = document.peers.iter().find(|it| it.name.as_deref() == Some("ash")).unwrap();
+        let id = ash.node_id.clone();
+        let namesakes = vec![id.clone()];
+        let outcome = Outcome { document, extras, namesakes, ..outcome(None, Reached::SomeNode) };
+        assert!(missing("ash", &outcome).unwrap().contains("has taken that name"));
+        assert_eq!(missing(&id, &outcome), None);
     }
 
     #[test]
