@@ -35,6 +35,8 @@ pub(super) struct Attendance {
     n_missing: usize,
     /// Whether one of the missing is an operator that is senior to this node.
     misses_senior: bool,
+    /// Whether all permanent members are present, also those whose absence is excused.
+    is_complete: bool,
 }
 
 impl Attendance {
@@ -52,14 +54,16 @@ impl Attendance {
         };
         Self {
             n_present: others().filter(|(id, _)| is_present(id)).count(),
+            is_complete: others().all(|(id, it)| it.expires.is_some() || is_present(id)),
             n_missing: permanent.filter(|(id, _)| is_missing(id)).count(),
             misses_senior: roster.operators().iter().take_while(|it| *it != me).any(is_missing),
         }
     }
 
-    /// Returns whether no permanent member is missing.
+    /// Returns whether all permanent members are present. One that has left may be back behind a
+    /// partition.
     pub(super) fn is_complete(self) -> bool {
-        self.n_missing == 0
+        self.is_complete
     }
 
     fn is_majority(self) -> bool {

@@ -339,7 +339,19 @@ fn manual_change_is_finished_unless_the_guest_may_have_its_secret() {
 /// The operator takes the workers for stranded, but the server has their renewals.
 #[test]
 fn change_during_a_partition_expels_no_worker() {
+    check_partition(History::new(1, 1));
+}
+
+/// The server has left for a restart, and has come back behind the partition.
+#[test]
+fn change_expels_no_worker_of_a_server_that_seems_to_have_left() {
     let mut history = History::new(1, 1);
+    let ids = history.fleet.machines.iter().map(|it| it.id).collect();
+    history.fleet.machines[SENIOR].process.as_mut().unwrap().company.excused = ids;
+    check_partition(history);
+}
+
+fn check_partition(mut history: History) {
     (SERVER..WORKERS.end).for_each(|at| history.fleet.machines[at].side = 1);
     for _ in 0..12 {
         history.pass(6);

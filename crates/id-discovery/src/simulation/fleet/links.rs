@@ -46,6 +46,8 @@ pub(super) struct Company {
     pub(super) gone: Vec<(PublicKey, Option<String>)>,
     /// The peers that it has heard in each topic during this run.
     heard: BTreeSet<(NetworkTag, PublicKey)>,
+    /// The peers that, whenever they are absent, it takes to have left.
+    pub(super) excused: Vec<PublicKey>,
 }
 
 impl Peers for Company {
@@ -96,8 +98,8 @@ impl Peers for Company {
         !self.gone.is_empty()
     }
 
-    fn is_excused(&self, _: &PublicKey) -> bool {
-        false
+    fn is_excused(&self, peer: &PublicKey) -> bool {
+        self.excused.contains(peer)
     }
 
     fn is_awaiting(&self) -> bool {
@@ -220,7 +222,8 @@ impl<O: Observer> Fleet<O> {
         }
         let new = present.iter().filter(|it| !process.company.present.contains(it));
         let hints = new.filter_map(|it| Some(KeyringHint::Has(it.0, it.1?))).collect();
-        Some((Company { now: process.company.now, neighbours, present, gone, heard }, hints))
+        let (now, excused) = (process.company.now, process.company.excused.clone());
+        Some((Company { now, neighbours, present, gone, heard, excused }, hints))
     }
 
     pub(super) fn redial(&mut self, at: usize) {
