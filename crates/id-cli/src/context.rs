@@ -115,6 +115,8 @@ impl CommandContext {
     pub(crate) fn learn(&self, network: &Network, found: &Document) {
         if let Some(mut listed) = self.listed() {
             listed.learn(network, found);
+            let roster = self.local().roster().filter(|it| it.topic() == network.topic());
+            roster.iter().for_each(|roster| listed.mark_namesakes(roster));
         }
     }
 

@@ -54,6 +54,8 @@ pub(crate) enum Purpose {
     /// Like `Query`, for a command that gives the node a file, or takes its word on one. Among
     /// strangers, only a whole id denotes that node.
     Transfer,
+    /// Like `Query`, for the REPL's `@name`, whose command is not known yet and may change rights.
+    Reference,
     /// The command forgets the node, so a gone node is preferred.
     Forget,
     /// The command changes the node's rights, so neither a live nor a gone node is preferred, and a
@@ -200,7 +202,11 @@ impl Known {
                 node.presence = presence;
             }
         }
-        let Some(roster) = roster else { return };
+        roster.into_iter().for_each(|roster| self.mark_namesakes(roster));
+    }
+
+    /// Marks the nodes that have taken the name of one of the roster's revoked or renamed machines.
+    pub(crate) fn mark_namesakes(&mut self, roster: &Roster) {
         for node in self.nodes.values_mut().filter(|it| it.presence != Presence::Former) {
             let inherits = |name: &str| roster.would_inherit(&node.addr.id, name, unix_now());
             node.is_namesake = node.name.as_deref().is_some_and(inherits);
@@ -227,7 +233,10 @@ impl Known {
         all.retain(|it| how(it) == strongest);
         let rank = |node: &Node| match (purpose, node.presence) {
             (_, Presence::Former) => 2,
-            (Purpose::Query | Purpose::Transfer | Purpose::Diagnose, Presence::Gone)
+            (
+                Purpose::Query | Purpose::Transfer | Purpose::Reference | Purpose::Diagnose,
+                Presence::Gone,
+            )
             | (Purpose::Forget, Presence::Live) => 1,
             _ => 0,
         };
@@ -236,16 +245,19 @@ impl Known {
         let [(id, node)] = found[..] else { return Some(Err(ambiguous(called, &found))) };
         if node.is_namesake
             && strongest == Some(Match::Name)
-            && matches!(purpose, Purpose::Transfer | Purpose::Authorize)
+            && matches!(purpose, Purpose::Transfer | Purpose::Reference | Purpose::Authorize)
         {
             let id = short_id(id);
             let error = CliError::usage(format!("`{called}`: {}", taken_name(id)));
             return Some(Err(error.with_hint(format!("if you mean that node, give its id, {id}"))));
         }
         let earlier = others.iter().find(|(_, it)| it.presence == Presence::Gone);
-        if let Some((id, _)) = earlier
-            .filter(|_| matches!(purpose, Purpose::Query | Purpose::Transfer | Purpose::Diagnose))
-        {
+        if let Some((id, _)) = earlier.filter(|_| {
+            matches!(
+                purpose,
+                Purpose::Query | Purpose::Transfer | Purpose::Reference | Purpose::Diagnose
+            )
+        }) {
             stderr::warning(&namesake(called, id));
         }
         Some(Ok(node.to_peer()))
@@ -270,15 +282,23 @@ impl Known {
 
     /// Replaces each `@` reference among `words` by its node.
     pub(crate) fn resolve_references(&self, words: Vec<String>) -> Result<Vec<String>, CliError> {
-        let of = |word: String| match word.strip_prefix(MARK) {
-            Some(node) => self.node(node),
-            None => Ok(word),
+        let mut purpose = Purpose::Reference;
+        let of = |word: String| {
+            let next = if ["--from", "--to"].contains(&&*word) {
+                Purpose::Transfer
+            } else {
+                Purpose::Reference
+            };
+            match (std::mem::replace(&mut purpose, next), word.strip_prefix(MARK)) {
+                (purpose, Some(node)) => self.node(node, purpose),
+                (_, None) => Ok(word),
+            }
         };
         words.into_iter().map(of).collect()
     }
 
-    fn node(&self, named: &str) -> Result<String, CliError> {
-        match self.find(named, Purpose::Query) {
+    fn node(&self, named: &str, purpose: Purpose) -> Result<String, CliError> {
+        match self.find(named, purpose) {
             Some(found) => Ok(match found? {
                 PeerRef::Ticket(ticket) => ticket.to_string(),
                 PeerRef::Addr(addr) => addr.id.to_string(),
@@ -468,6 +488,18 @@ mod tests {
                 .contains("several nodes")
         );
         assert!(twins.find("nobody", Purpose::Query).is_none());
+    }
+
+    #[test]
+    fn reference_in_a_public_transfer_needs_a_whole_id() {
+        let (mut known, found) = (Known::default(), samples::partial());
+        known.learn(&Network::public(), &found);
+        let ash = found.peers.iter().find(|it| it.name.as_deref() == Some("ash")).unwrap();
+        let resolves = |line: &str| {
+            known.resolve_references(line.split(' ').map(str::to_owned).collect()).is_ok()
+        };
+        assert!(resolves("status @ash") && !resolves("cat a --from @ash"));
+        assert!(resolves(&format!("cat a --from @{}", ash.node_id)));
     }
 
     #[test]

@@ -153,7 +153,7 @@ pub(crate) struct PutArgs {
     #[arg(long)]
     pub(crate) public: bool,
 
-    /// Also store private keys, such as those of ssh and TLS
+    /// Also store private keys, such as those of ssh and TLS, and known files of passwords
     #[arg(long)]
     pub(crate) include_private_keys: bool,
 

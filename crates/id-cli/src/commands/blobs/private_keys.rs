@@ -2,7 +2,7 @@
 //!
 //! Keys are recognised by name or content. A file's mode depends on the umask, and is ignored.
 
-use std::path::Path;
+use std::path::{self, Path};
 
 use super::secrets::read;
 
@@ -31,7 +31,7 @@ const MIN_BODY_LEN: usize = 64;
 /// Returns whether `file` is or contains a private key, or is a known store of passwords. Keys are
 /// small, unlike the presentations that share the extension `.key`.
 pub(super) fn is_private_key(file: &Path) -> bool {
-    CREDENTIALS.iter().any(|end| file.ends_with(end))
+    path::absolute(file).is_ok_and(|file| CREDENTIALS.iter().any(|end| file.ends_with(end)))
         || read(file)
             .is_some_and(|text| has_key_name(file) || has_pem_key(&text) || has_age_key(&text))
 }

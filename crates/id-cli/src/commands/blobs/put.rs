@@ -128,7 +128,8 @@ fn files(
     report_withheld(&withheld, "--include-secrets");
     if !args.include_private_keys {
         let keys = found.files.extract_if(.., |file| is_private_key(&file.path));
-        let keys: Vec<_> = keys.map(|file| (file.path, "a private key".to_owned())).collect();
+        let keys: Vec<_> =
+            keys.map(|file| (file.path, "a private key or password".to_owned())).collect();
         report_withheld(&keys, "--include-private-keys");
         withheld.extend(keys);
     }

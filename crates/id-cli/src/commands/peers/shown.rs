@@ -75,6 +75,7 @@ pub(super) async fn run(args: &PeersArgs, node: &ShownNode, ctx: &CommandContext
         not_handed: None,
         silence: None,
         lone: None,
+        namesakes: Vec::new(),
     };
     warn_of_incomplete_tags(&outcome);
     Ok(verdict::report_outcome(&outcome, &output))
