@@ -15,7 +15,7 @@ pub(super) const CLI: Layers = &[
     &["known", "shown"],
     &["context", "output", "progress", "source", "usage"],
     &["cli"],
-    &["settings"],
+    &["secret_output", "settings"],
     &["resolve", "transfer"],
     &["commands"],
 ];
