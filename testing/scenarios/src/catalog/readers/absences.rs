@@ -100,7 +100,7 @@ pub(crate) fn beside_the_dead(world: &mut World) -> Result<Finding> {
 pub(crate) fn on_a_restarted_hub(world: &mut World) -> Result<Finding> {
     let laptop = VICTIMS[1];
     world.move_home(laptop, Nat::Strict)?;
-    start_office(world, laptop, &[])?;
+    start_office(world, laptop - 1, &[])?;
     // So many tags do not fit into an announcement.
     for service in ["ssh=22", "web=8080", "metrics=9100", "backup=873"] {
         let set = ["config", "set", "service", &format!("{service},check=none")];
@@ -111,6 +111,11 @@ pub(crate) fn on_a_restarted_hub(world: &mut World) -> Result<Finding> {
         anyhow::Ok(["ssh", "web", "metrics", "backup"].iter().all(|it| listed.contains(it)))
     };
     until("the hub lists the services", || lists_services(world))?;
+    // The laptop joins after the server's last announcement, which thus names a watcher in the
+    // office. A server that names only the hub and the laptop is rightly awaited as long as that is.
+    let invitation = invitation(world, OPERATOR, &["--name", &format!("n{laptop:02}")])?;
+    world.start(laptop, &[&["join", &invitation], &HTTP[..]].concat())?;
+    await_agreement(world, &world.running())?;
 
     let missing = [world.id(DATABASE)?, world.id(laptop)?];
     world.stop(&[OPERATOR])?;
