@@ -10,7 +10,11 @@ use id_proto::{
     DEFAULT_SECRET, DEFAULT_TOPIC, Invitation, Network, NetworkTag, PeerRef, SignedKeyring, Ticket,
 };
 
-use super::{bootstrap_list, layers::Layers, options::Options};
+use super::{
+    bootstrap_list,
+    layers::{Layers, Origin},
+    options::Options,
+};
 use crate::{
     config::read_secret,
     data_dir,
@@ -80,16 +84,11 @@ fn check_open_on_purpose(
             file.display()
         );
     }
-    let is_new = match previous {
-        Previous::None => true,
-        Previous::Unrecorded(_) => false,
-        Previous::In(last, _) => last.topic != network.topic(),
-    };
     // systemd sets the variable only for a unit that names credentials. The Windows service always does.
     let credentials = std::env::var_os(CREDENTIALS_DIRECTORY).filter(|_| cfg!(unix));
     let is_skipped = credentials.is_some_and(|dir| !Path::new(&dir).join(CREDSTORE).exists());
     ensure!(
-        !(is_skipped && is_new && network.topic() != DEFAULT_TOPIC),
+        !(is_skipped && is_new_topic(network, previous)),
         "the service has received no `{SECRET}` credential, so anybody could join `{}`: give LoadCredential= an \
          absolute path, which systemd before 251 needs; or for an open network, set the topic secret to \
          `{DEFAULT_SECRET}`",
@@ -98,8 +97,18 @@ fn check_open_on_purpose(
     Ok(())
 }
 
-/// Fails if only the default selects the public network, although the machine was configured: its
-/// data directory may have been emptied, or a ticket may be missing.
+/// Returns whether `network` has a topic of its own, in which the node has not been.
+fn is_new_topic(network: &Network, previous: &Previous) -> bool {
+    let is_new = match previous {
+        Previous::None => true,
+        Previous::Unrecorded(_) => false,
+        Previous::In(last, _) => last.topic != network.topic(),
+    };
+    is_new && network.topic() != DEFAULT_TOPIC
+}
+
+/// Fails if only a default makes the network public, although the machine was configured: its data
+/// directory may have been emptied, or a ticket or the secret may be missing.
 pub(super) fn check_public_on_purpose(
     layers: &Layers,
     network: &Network,
@@ -108,11 +117,23 @@ pub(super) fn check_public_on_purpose(
     let options = &layers.options;
     let bootstrap = bootstrap_list(options.bootstrap.as_deref())?;
     let has_ticket = bootstrap.peers.iter().any(|it| matches!(it, PeerRef::Ticket(_)));
-    if network.is_private() || options.topic.is_some() || has_ticket || secret(options)?.is_some() {
+    if network.is_private() || has_ticket || secret(options)?.is_some() {
         return Ok(());
     }
-    if let Previous::In(..) | Previous::Unrecorded(Some(_)) =
-        data_dir.map_or(Ok(Previous::None), previous)?
+    let previous = data_dir.map_or(Ok(Previous::None), previous)?;
+    if let Origin::File(file, _) = layers.origin("topic")
+        && layers.file() == Some(&file)
+        && is_new_topic(network, &previous)
+    {
+        bail!(
+            "{} names the topic `{}`, but the node has no secret, so anybody could join: give it the \
+             secret, run `id-node join`, or for an open network write `topic-secret = \"{DEFAULT_SECRET}\"`",
+            file.display(),
+            network.topic()
+        );
+    }
+    if options.topic.is_some()
+        || matches!(previous, Previous::In(..) | Previous::Unrecorded(Some(_)))
     {
         return Ok(());
     }

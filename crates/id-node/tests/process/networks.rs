@@ -141,6 +141,22 @@ async fn only_an_unknown_secret_is_called_another_network() {
 }
 
 #[tokio::test]
+async fn topic_in_the_file_needs_a_secret_unless_it_is_recorded() {
+    let home = tempfile::tempdir().unwrap();
+    let [config, new, recorded] = ["config", "new", "recorded"].map(|it| home.path().join(it));
+    let start = |dir| at(dir).args(["--config", text(&config)]);
+    fs::write(&config, "topic = 'office'").unwrap();
+    joined(&recorded, at(&recorded)).await;
+    for dir in [&new, &recorded] {
+        start(dir).run().await.assert_code(2).assert_one_line(&["anybody could join"]);
+    }
+    let open = joined(&recorded, at(&recorded).args(["--topic", "office"])).await;
+    assert_eq!(joined(&recorded, start(&recorded)).await, open);
+    fs::write(&config, "topic = 'office'\ntopic-secret = 'id-public-discovery-v1'").unwrap();
+    assert_eq!(joined(&new, start(&new)).await, open);
+}
+
+#[tokio::test]
 async fn configured_node_enters_the_public_network_only_by_name() {
     let home = tempfile::tempdir().unwrap();
     let [edited, untouched] =
