@@ -48,7 +48,7 @@ impl Entry {
             }
         };
         if let Some((dir, network)) = dir.zip(entry.configured_network())
-            && dir.has_foreign_belongings(network).map_err(failed)?
+            && dir.has_foreign_belongings(network, &[]).map_err(failed)?
         {
             return Err(invalid(
                 "the data directory has the files or settings of another private network: pass \

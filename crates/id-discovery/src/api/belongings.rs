@@ -8,20 +8,25 @@ use crate::{
 };
 
 impl DataDir {
-    /// Returns whether the directory has the blobs or saved settings of a private network other than `network`.
+    /// Returns whether the directory has the blobs or saved settings of a private network other than
+    /// `network`, which also has the `accepted` secrets.
     /// Recording `network` there would give them to its members, at the daemon's next start.
     ///
     /// # Errors
     ///
     /// Fails if the directory's identity or network is unreadable.
     #[doc(hidden)]
-    pub fn has_foreign_belongings(&self, network: &Network) -> Result<bool, DataDirError> {
+    pub fn has_foreign_belongings(
+        &self,
+        network: &Network,
+        accepted: &[Network],
+    ) -> Result<bool, DataDirError> {
         if !previous::has_belongings(self.path()) {
             return Ok(false);
         }
         let stored = Stored::read(self.path())?;
         Ok(stored.is_private()
-            && stored.transition(Request::Start(network, &[])) != Transition::Stay)
+            && stored.transition(Request::Start(network, accepted)) != Transition::Stay)
     }
 }
 
@@ -34,7 +39,7 @@ mod tests {
         let [ours, theirs] = ["ours", "theirs"].map(|it| Network::derive("office", it).unwrap());
         let home = tempfile::tempdir().unwrap();
         let dir = DataDir::open(home.path().join("data")).unwrap();
-        let is_foreign_to = |network| dir.has_foreign_belongings(network).unwrap();
+        let is_foreign_to = |network| dir.has_foreign_belongings(network, &[]).unwrap();
         dir.save_network(&ours).unwrap();
         assert!(!is_foreign_to(&theirs));
         std::fs::create_dir(dir.path().join("blobs")).unwrap();

@@ -21,7 +21,10 @@ use crate::{
     runtime::{
         ClaimedHost, NodeConfig, NodeError,
         config::check_failure_timeout,
-        rotation::{Launch, Prepared, SecretSettings, enrolment::Search},
+        rotation::{
+            Launch, Prepared, SecretSettings,
+            enrolment::{EnrolError, Search},
+        },
     },
     store::data_dir::DataDir,
 };
@@ -371,6 +374,17 @@ impl Builder {
         };
         search.hosts.seeds.extend(roster.iter().flat_map(|(_, hosts)| hosts.clone()));
         let secrets = SecretSettings { network: config.network.clone(), ..secrets };
+        // Only an endpoint's first network is recorded there.
+        if let (Some(dir), None, None) = (&config.data_dir, &roster, &host)
+            && secrets.network.is_private()
+        {
+            let is_foreign = |it: &Network| {
+                dir.has_foreign_belongings(it, &secrets.accepted).map_err(EnrolError::from)
+            };
+            if is_foreign(&secrets.network)? && is_foreign(&secrets.in_use(dir).0)? {
+                return Err(NodeError::DataDirShared);
+            }
+        }
         let launch = Launch { endpoint, host, config, tags: tags?, hosts, secrets };
         let prepared = match roster {
             // Boxed, since unoptimised callers copy this large future on their stack.

@@ -43,7 +43,8 @@ pub enum NodeError {
     /// [expected](crate::Builder::expect_topic) one.
     #[error("the invitation is for the network {0:?}")]
     OtherTopic(String),
-    /// The data directory stores the secrets of another network that is joined.
+    /// The data directory stores the secrets of another network that is joined, or the files or
+    /// settings that `id-node` has in another private network.
     #[error("the data directory is in use by another private network: use one for each")]
     DataDirShared,
 }

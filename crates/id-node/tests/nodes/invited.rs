@@ -171,6 +171,24 @@ async fn unusable_invitations_fail_the_start() {
 }
 
 #[tokio::test]
+async fn program_takes_no_files_into_another_network() {
+    lab(async |lab| {
+        let home = tempfile::tempdir().unwrap();
+        let dir = Arc::new(DataDir::open(home.path().join("data")).unwrap());
+        dir.save_network(&private("ours")).unwrap();
+        std::fs::create_dir(dir.path().join("blobs")).unwrap();
+        let start = async |secret| {
+            let builder = Discovery::builder(lab.endpoint().await, private(secret));
+            builder.data_dir(dir.clone()).spawn().await
+        };
+        let refused = start("theirs").await;
+        assert!(matches!(refused, Err(NodeError::DataDirShared)), "{refused:?}");
+        start("ours").await.unwrap().leave().await;
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn dropped_handle_frees_its_endpoint_at_once() {
     lab(async |lab| {
         let endpoint = lab.endpoint().await;
