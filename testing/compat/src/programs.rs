@@ -118,22 +118,18 @@ impl Compiler {
         let mut build = project.workspace("build");
         let messages =
             capture(build.args(["--lib", "--bins", "--examples", "--message-format", "json"]))?;
-        let mut built: BTreeMap<String, (String, PathBuf)> = BTreeMap::new();
+        let mut libraries = BTreeMap::new();
         let mut dirs = BTreeSet::new();
         for message in messages.lines() {
             let message = serde_json::from_str(message)?;
             dirs.extend(files(&message).filter_map(Path::parent).map(PathBuf::from));
-            let Some((package, library)) = library(&message) else { continue };
-            // What build scripts and macros are made of is built apart, and optimised less (Cargo.toml).
-            if built.get(&package).is_none_or(|held| held.0 < library.0) {
-                built.insert(package, library);
-            }
+            libraries.extend(library(&message));
         }
         let metadata = ["metadata", "--format-version", "1", "--all-features", "--locked"];
         let metadata: Value = serde_json::from_str(&capture(&mut project.cargo(metadata))?)?;
         let packages = metadata["resolve"]["nodes"].as_array().context("no graph of packages")?;
         Ok(Self {
-            files: built.into_iter().map(|(package, (_, file))| (package, file)).collect(),
+            files: libraries,
             dependencies: packages.iter().map(|it| (text(&it["id"]), dependencies(it))).collect(),
             dirs,
         })
@@ -158,11 +154,14 @@ impl Compiler {
     }
 }
 
-/// The library that a message of cargo's is about: its package, how much it is optimised, and its file.
-fn library(message: &Value) -> Option<(String, (String, PathBuf))> {
+/// Returns the package and the file of the library that a message of cargo's reports, unless it was
+/// built for macros and build scripts. Only those have no debug assertions (Cargo.toml).
+fn library(message: &Value) -> Option<(String, PathBuf)> {
+    if message["profile"]["debug_assertions"] != true {
+        return None;
+    }
     let file = files(message).find(|file| file.extension().is_some_and(|it| it == "rlib"))?;
-    let optimised = text(&message["profile"]["opt_level"]);
-    Some((text(&message["package_id"]), (optimised, file.to_owned())))
+    Some((text(&message["package_id"]), file.to_owned()))
 }
 
 /// Returns the files that a message of cargo's reports as built.
@@ -197,10 +196,15 @@ mod tests {
     #[test]
     fn rlib_is_found_in_cargo_message() {
         let files = json!(["/t/debug/deps/liba-1.rmeta", "/t/debug/deps/liba-1.rlib"]);
-        let message = json!({"package_id": "a", "profile": {"opt_level": "1"}, "filenames": files});
+        let message = |is_for_programs: bool| {
+            let profile = json!({"debug_assertions": is_for_programs});
+            json!({"package_id": "a", "profile": profile, "filenames": files})
+        };
         let file = PathBuf::from("/t/debug/deps/liba-1.rlib");
-        assert_eq!(library(&message), Some(("a".to_owned(), ("1".to_owned(), file))));
+        assert_eq!(library(&message(true)), Some(("a".to_owned(), file)));
+        assert_eq!(library(&message(false)), None);
         assert_eq!(library(&json!({"reason": "build-finished"})), None);
-        assert_eq!(library(&json!({"filenames": ["/t/debug/id-cli"]})), None);
+        let profile = json!({"debug_assertions": true});
+        assert_eq!(library(&json!({"profile": profile, "filenames": ["/t/debug/id-cli"]})), None);
     }
 }
