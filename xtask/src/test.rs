@@ -1,10 +1,10 @@
-//! `cargo xtask test`: the three tiers of checks. `.config/nextest.toml` selects their tests.
+//! `cargo xtask test`: the tiers of checks. `.config/nextest.toml` selects their tests.
 
-use std::{env, process::Command, time::Instant};
+use std::{env, process::Command, thread, time::Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
-use id_testbed::project::{Project, in_dir, line, pass};
+use id_testbed::project::{Project, capture, in_dir, line, pass};
 
 /// The parts of the release tier. Each should take at most an hour on two cores, with its builds.
 #[rustfmt::skip]
@@ -28,7 +28,7 @@ pub(crate) struct Test {
     /// The tier to run
     #[arg(long, value_enum, default_value = "crates")]
     tier: Tier,
-    /// Run the tiers `crates` and `ci`, as .ci/run does
+    /// Run the tiers `crates`, `lint` and `ci`, as .ci/run does
     #[arg(long)]
     all: bool,
     /// Run one part of the release tier
@@ -43,7 +43,9 @@ pub(crate) struct Test {
 enum Tier {
     /// `cargo test`
     Crates,
-    /// Lints, long tests, simulations, lab scenarios, bindings and the last release
+    /// `.ci/lint`
+    Lint,
+    /// Long tests, simulations, lab scenarios, bindings and the last release
     Ci,
     /// Further scenarios, hostile peers, seed sweeps, other targets, fuzzing and packages
     Release,
@@ -56,23 +58,33 @@ impl Test {
         let tools = ["target/venv/bin", "target/tools/bin"].map(|dir| project.root.join(dir));
         let path = env::var_os("PATH").context("PATH is not set")?;
         let path = env::join_paths(tools.into_iter().chain(env::split_paths(&path)))?;
-        let (mut summary, mut n_failed) = (String::new(), 0);
-        for mut command in self.commands(project) {
+        let run = |mut command: Command, execute: fn(&mut Command) -> Result<()>| {
             let started = Instant::now();
-            let result = pass(command.env("PATH", &path)).inspect_err(|it| eprintln!("{it:#}"));
-            let verdict = if result.is_ok() { "passed" } else { "FAILED" };
-            let secs = started.elapsed().as_secs();
-            summary += &format!("{verdict} {secs:>5} s  {}\n", line(&command));
-            n_failed += usize::from(result.is_err());
+            let result = execute(command.env("PATH", &path)).inspect_err(|it| eprintln!("{it:#}"));
+            (result.is_ok(), started.elapsed().as_secs(), line(&command))
+        };
+        let mut results = Vec::new();
+        for Stage { commands, background } in self.stages(project) {
+            thread::scope(|scope| {
+                let quietly = |command| run(command, |it| capture(it).map(drop));
+                let background = background.map(|it| scope.spawn(move || quietly(it)));
+                results.extend(commands.into_iter().map(|it| run(it, pass)));
+                results.extend(background.map(|it| it.join().expect("the thread panicked")));
+            });
         }
-        print!("\n{summary}");
+        println!();
+        for (has_passed, secs, line) in &results {
+            println!("{} {secs:>5} s  {line}", if *has_passed { "passed" } else { "FAILED" });
+        }
+        let n_failed = results.iter().filter(|(has_passed, ..)| !has_passed).count();
         ensure!(n_failed == 0, "failed commands: {n_failed}");
         Ok(())
     }
 
-    fn commands(&self, project: &Project) -> Vec<Command> {
+    fn stages(&self, project: &Project) -> Vec<Stage> {
+        let only = |command| Stage { commands: vec![command], background: None };
         if let Some(name) = &self.part {
-            return vec![part(project, name)];
+            return vec![only(part(project, name))];
         }
         let nextest = |profile, ignored| {
             let mut cargo = project.workspace("nextest run");
@@ -80,21 +92,32 @@ impl Test {
             cargo
         };
         let of = |tier| match tier {
-            Tier::Crates => vec![project.cargo(["test", "--locked"])],
+            Tier::Crates => vec![only(project.cargo(["test", "--locked"]))],
+            Tier::Lint => {
+                vec![only(in_dir(Command::new(project.root.join(".ci/lint")), &project.root))]
+            }
             Tier::Ci => vec![
-                in_dir(Command::new(project.root.join(".ci/lint")), &project.root),
-                nextest("tools", "default"),
-                nextest("ci", "only"),
-                nextest("ci-lab", "only"),
+                only(nextest("tools", "default")),
+                Stage {
+                    commands: vec![nextest("ci", "only"), nextest("ci-lab", "only")],
+                    background: Some(nextest("ci-simulations", "only")),
+                },
             ],
-            Tier::Release => PARTS.iter().map(|name| part(project, name)).collect(),
+            Tier::Release => PARTS.iter().map(|name| only(part(project, name))).collect(),
         };
         match (self.all, self.names.is_empty()) {
-            (true, _) => [Tier::Crates, Tier::Ci].into_iter().flat_map(of).collect(),
+            (true, _) => [Tier::Crates, Tier::Lint, Tier::Ci].into_iter().flat_map(of).collect(),
             (false, true) => of(self.tier),
-            (false, false) => vec![nextest("default", "all")],
+            (false, false) => vec![only(nextest("default", "all"))],
         }
     }
+}
+
+/// Commands that run in turn.
+struct Stage {
+    commands: Vec<Command>,
+    /// Runs beside them. Its output is shown only if it fails.
+    background: Option<Command>,
 }
 
 /// Returns the command that runs a part of the release tier.
