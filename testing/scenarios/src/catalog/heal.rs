@@ -46,8 +46,8 @@ const QUERY_REST: Duration = Duration::from_millis(250);
 #[rustfmt::skip]
 const PAIRS: [(Tier, &str, Source, Cause, &str); 8] = [
     (Ci,      "heal-sighup-seed",       Source::Reload,     Cause::Seed,       "the seed starts last, and a reload names it"),
-    (Ci,      "heal-flag-line",         Source::Flag,       Cause::Line,       "the line to the --bootstrap peer is down at the start"),
-    (Ci,      "heal-dns-renumbered",    Source::Dns,        Cause::Renumbered, "all get new addresses, and a TXT record follows"),
+    (Release, "heal-flag-line",         Source::Flag,       Cause::Line,       "the line to the --bootstrap peer is down at the start"),
+    (Release, "heal-dns-renumbered",    Source::Dns,        Cause::Renumbered, "all get new addresses, and a TXT record follows"),
     (Ci,      "heal-remembered-switch", Source::Remembered, Cause::Switch,     "the switch boots after nodes that remember each other"),
     (Release, "heal-mdns-renumbered",   Source::Mdns,       Cause::Renumbered, "all get new addresses, and have only mDNS"),
     (Release, "heal-dht-line",          Source::Dht,        Cause::Line,       "the line is down at the start, and there is only the DHT"),

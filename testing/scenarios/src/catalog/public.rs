@@ -10,7 +10,7 @@ use id_testbed::figures::{Row, runs};
 
 use super::{
     NONE, OPEN, Scenario,
-    Tier::{Bench, Ci},
+    Tier::{Bench, Ci, Release},
     agreed_since, converge,
     roster::until,
     s,
@@ -34,7 +34,7 @@ pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
         s(Ci,    "public-alone",   3, NONE,       &alone,       "the only stranger vanishes: the node is alone while the DHT responds, and isolated once it does not"),
         s(Ci,    "public-silence", 2, NONE,       &silence,     "`peers` tells an empty network from a blocked DHT and from a dead line"),
         s(Ci,    "public-clock",   3, within(15), &wrong_clock, "a clock is three minutes ahead: the node joins by the DHT; `doctor` notices an hour"),
-        s(Ci,    "public-relay-clock", 3, within(30), &wrong_relay, "a relay's clock is an hour ahead: a newcomer without a relay finds its connected node"),
+        s(Release, "public-relay-clock", 3, within(30), &wrong_relay, "a relay's clock is an hour ahead: a newcomer without a relay finds its connected node"),
         s(Ci,    "public-by-id",   2, NONE,       &by_id,       "n0's servers are down: `peers ID` finds the node in the DHT"),
         s(Bench, "public-large",   5, OPEN,       &large,       "flows and traffic in a model of a DHT of eight million nodes"),
     ]

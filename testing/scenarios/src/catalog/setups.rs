@@ -32,7 +32,7 @@ type Setup = fn(&mut World) -> Result<()>;
 #[rustfmt::skip]
 const SETUPS: &[(Tier, &str, Setup, &str)] = &[
     (Ci,      "forwarded-port", forwarded_port, "all behind NAT, one with a forwarded port"),
-    (Ci,      "own-relay",      own_relay,      "all behind NAT, and a relay with a token"),
+    (Release, "own-relay",      own_relay,      "all behind NAT, and a relay with a token"),
     (Release, "public",         public,         "the public network behind NAT; the lab's relay and DHT stand in for the internet's"),
     (Release, "relay-only",     relay_only,     "no UDP except DNS; all start together by the ticket printed at start"),
     (Release, "proxy",          proxy,          "only an HTTP proxy leads to the relay"),
@@ -41,7 +41,7 @@ const SETUPS: &[(Tier, &str, Setup, &str)] = &[
     (Release, "own-dht",        own_dht,        "two nodes serve the DHT"),
     (Release, "host-network",   host_network,   "one port, and the same docker0 on each host"),
     (Release, "published",      published,      "containers that publish the bound port"),
-    (Ci,      "advertised",     advertised,     "containers that publish another port, with --advertise"),
+    (Release, "advertised",     advertised,     "containers that publish another port, with --advertise"),
     (Release, "one-to-one-nat", one_to_one_nat, "VMs with the same inner address behind 1:1 NAT"),
 ];
 

@@ -30,7 +30,7 @@ pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
     let generated = SEEDS.map(|seed| {
         let topology = Topology::generate(seed, MAX_HOSTS);
         Scenario {
-            tier: if seed == SEEDS[0] { Ci } else { Release },
+            tier: Release,
             name: format!("topology-{seed}").leak(),
             shows: format!("{topology}: stable, and all detect a crash").leak(),
             runs_alone: false,
