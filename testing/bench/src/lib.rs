@@ -33,7 +33,7 @@ pub struct Bench {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Measures every published figure on one build, and writes the tables of docs/internals/benchmarks.md
+    /// Measures the published figures, and writes the tables of docs/internals/benchmarks.md
     All(published::Published),
     /// Crawls of thousands of peers, compared with nothing but the calls
     Crawl,

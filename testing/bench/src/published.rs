@@ -1,4 +1,4 @@
-//! `cargo xtask bench all`: the figures of docs/internals/benchmarks.md, all of one build on one machine.
+//! `cargo xtask bench all`: the figures of docs/internals/benchmarks.md. Each table names its build and machine.
 
 use std::{fs, path::PathBuf, process::Command, thread, time::Duration};
 
@@ -17,8 +17,6 @@ use super::{
 };
 
 const DOCUMENT: &str = "docs/internals/benchmarks.md";
-/// The name of the marks around the commit and the machine.
-const SETTING: &str = "setting";
 /// How often a scenario with a single time runs. Origin: the fewest runs that have a median.
 const N_RUNS: usize = 3;
 /// The name and the header of each table.
@@ -45,7 +43,7 @@ const TABLES: [(&str, [&str; 3]); 14] = [
                         serf, consul, nebula, iroh-relay, haproxy and OpenSSH in PATH."
 )]
 pub(super) struct Published {
-    /// Measure only these tables. Those of another build or machine are emptied
+    /// Measure only these tables, and keep the others
     #[arg(value_name = "TABLE", value_parser = TABLES.map(|it| it.0))]
     only: Vec<String>,
     /// Install nothing, and use the id-node and id-cli in this directory
@@ -131,9 +129,7 @@ fn setting(tested: &Binaries) -> Result<String> {
     let (info, cores) = (fs::read_to_string("/proc/cpuinfo")?, thread::available_parallelism()?);
     let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     let model = model.map_or("unknown", |it| it.1);
-    Ok(format!(
-        "All figures are of commit {commit}, on {cores} cores of this processor: {model}.\n"
-    ))
+    Ok(format!("Measured at commit {commit}, on {cores} cores of {model}.\n"))
 }
 
 /// Formats a Markdown table, without a column whose header is empty.
@@ -143,33 +139,36 @@ fn table(header: [&str; 3], rows: &[Row]) -> String {
     head.iter().chain(rows).map(|row| format!("| {} |\n", row[..n_columns].join(" | "))).collect()
 }
 
-/// Puts a table into the document. Tables of another setting are emptied, so that builds never mix.
+/// Replaces a table of the document, and the sentence below it that names its build and machine.
 fn updated(document: &str, setting: &str, name: &str, table: &str) -> Result<String> {
-    let mut new = replaced(document, SETTING, setting)?;
-    if new != document {
-        new = TABLES.iter().try_fold(new, |text, it| replaced(&text, it.0, "Not measured.\n"))?;
-    }
-    replaced(&new, name, table)
-}
-
-fn replaced(document: &str, name: &str, text: &str) -> Result<String> {
     let (begin, end) = (format!("<!-- {name} -->\n"), format!("<!-- /{name} -->"));
     let missing = || format!("{DOCUMENT} has no marks for `{name}`");
     let (before, rest) = document.split_once(&begin).with_context(missing)?;
     let (_, after) = rest.split_once(&end).with_context(missing)?;
-    Ok(format!("{before}{begin}\n{text}\n{end}{after}"))
+    Ok(format!("{before}{begin}\n{table}\n{setting}\n{end}{after}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const PAGE: &str = include_str!("../../../docs/internals/benchmarks.md");
+
+    fn section<'a>(document: &'a str, name: &str) -> &'a str {
+        let (begin, end) = (format!("<!-- {name} -->"), format!("<!-- /{name} -->"));
+        id_testbed::between(document, &begin, &end).unwrap()
+    }
+
     #[test]
-    fn tables_of_different_builds_never_mix() {
-        let document = include_str!("../../../docs/internals/benchmarks.md");
-        let first = updated(document, "a\n", "rest", "FIRST\n").unwrap();
-        assert!(updated(&first, "a\n", "hubs", "SECOND\n").unwrap().contains("FIRST"));
-        let other = updated(&first, "b\n", "hubs", "SECOND\n").unwrap();
-        assert!(other.contains("SECOND") && !other.contains("FIRST"));
+    fn each_table_names_its_commit() {
+        for (name, _) in TABLES {
+            assert!(section(PAGE, name).contains("|\n\nMeasured at commit "), "{name}");
+        }
+    }
+
+    #[test]
+    fn update_changes_only_its_table() {
+        let document = updated(PAGE, "setting\n", "rest", "table\n").unwrap();
+        assert_eq!(document, PAGE.replace(section(PAGE, "rest"), "\n\ntable\n\nsetting\n\n"));
     }
 }
