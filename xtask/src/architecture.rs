@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, fs};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use id_testbed::project::{Project, capture};
+use id_harness::project::{Project, capture};
 
 use crate::{documents, source};
 

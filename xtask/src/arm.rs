@@ -6,7 +6,7 @@
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
 use anyhow::{Context, Result};
-use id_testbed::project::{Binaries, Project, in_dir, pass};
+use id_harness::project::{Binaries, Project, in_dir, pass};
 
 /// A kind of ARM Linux.
 #[derive(Debug)]
@@ -108,7 +108,7 @@ esac
 
 #[cfg(test)]
 mod tests {
-    use id_testbed::{between, project::capture};
+    use id_harness::{between, project::capture};
 
     use super::*;
 

@@ -9,8 +9,8 @@ use std::{
 
 use anyhow::{Context, Result};
 use clap::Args;
-use id_harness::forget_settings;
-use id_testbed::{
+use id_harness::{
+    forget_settings,
     project::{Binaries, line, pass},
     swarm::Swarm,
     tables,

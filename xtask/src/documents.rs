@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 use anyhow::{Context, Result};
-use id_testbed::{
+use id_harness::{
     between,
     project::{Project, capture},
 };

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::project::{Project, capture, cargo, in_dir};
+use id_harness::project::{Project, capture, cargo, in_dir};
 use serde_json::Value;
 
 /// The feature that only the workspace's own tests enable.

@@ -17,8 +17,8 @@ mod test;
 use std::process::ExitCode;
 
 use clap::Parser;
+use id_harness::project::Project;
 use id_system::{adversary, page, standalone};
-use id_testbed::project::Project;
 
 /// What a contributor runs.
 #[derive(Debug, Parser)]

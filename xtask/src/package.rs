@@ -10,8 +10,8 @@ use std::{
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
+use id_harness::project::{self, Binaries, Project, capture, pass};
 use id_system::bindings::{js, python};
-use id_testbed::project::{self, Binaries, Project, capture, pass};
 use tempfile::TempDir;
 
 use crate::{arm::ARMV7, demo};

@@ -7,6 +7,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
+use id_harness::project::{Project, in_dir, pass};
 use id_scenarios::{SCENARIOS, Tier};
 use id_system::{
     adversary,
@@ -15,7 +16,6 @@ use id_system::{
     page::Page,
     systemd,
 };
-use id_testbed::project::{Project, in_dir, pass};
 use libtest_mimic::{Arguments, Trial};
 
 use crate::{arm, features, test::SIMULATOR};

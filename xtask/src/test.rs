@@ -4,7 +4,7 @@ use std::{env, process::Command, thread, time::Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
-use id_testbed::project::{Project, capture, in_dir, line, pass};
+use id_harness::project::{Project, capture, in_dir, line, pass};
 
 /// The parts of the release tier. Each should take at most an hour on two cores, with its builds.
 #[rustfmt::skip]
@@ -151,10 +151,10 @@ mod tests {
     fn each_test_by_hand_is_in_a_part() {
         let mut grep = in_dir(Command::new("git"), &Project::load().unwrap().root);
         grep.args(["grep", "-hoE", r"fn \w+_by_hand\(\) \{", "--", "crates"]);
-        let found = id_testbed::project::capture(&mut grep).unwrap();
+        let found = id_harness::project::capture(&mut grep).unwrap();
         let parts = [include_str!("../../.config/nextest.toml"), include_str!("system_tests.rs")];
         assert!(found.lines().count() > 0);
-        for name in found.lines().filter_map(|it| id_testbed::between(it, "fn ", "(")) {
+        for name in found.lines().filter_map(|it| id_harness::between(it, "fn ", "(")) {
             assert!(
                 parts.iter().any(|it| it.contains(&format!("::{name}"))),
                 "no tier runs {name}"
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn workflow_runs_each_part() {
         let workflow = include_str!("../../.github/workflows/ci.yml");
-        let listed = id_testbed::between(workflow, "part: [", "]").unwrap().split(',');
+        let listed = id_harness::between(workflow, "part: [", "]").unwrap().split(',');
         let expected = [&PARTS[..], &["advisories"]].concat();
         assert_eq!(listed.map(str::trim).collect::<Vec<_>>(), expected);
     }

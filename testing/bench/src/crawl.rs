@@ -6,9 +6,9 @@
 use std::{path::Path, process::Command, thread, time::Instant};
 
 use anyhow::{Context, Result, ensure};
-use id_harness::forget_settings;
-use id_testbed::{
+use id_harness::{
     figures::{Row, runs},
+    forget_settings,
     project::capture,
     speed::{PROGRAM, Run, median},
 };

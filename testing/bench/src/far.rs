@@ -1,7 +1,7 @@
 //! `cargo xtask bench far`: a crawl over long wires, in the lab.
 
 use anyhow::Result;
-use id_testbed::project::Binaries;
+use id_harness::project::Binaries;
 
 use super::{Report, farm::Programs};
 

@@ -8,8 +8,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use id_harness::{Process, Watchdog};
-use id_testbed::{
+use id_harness::{
+    Process, Watchdog,
     project::{Project, pass},
     speed,
 };

@@ -23,7 +23,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum, value_parser};
-use id_testbed::{
+use id_harness::{
     figures::Row,
     namespaces,
     project::{self, Project, capture, pass, succeeds},

@@ -7,8 +7,8 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_harness::Program;
-use id_testbed::{
+use id_harness::{
+    Program,
     figures::{Row, runs},
     project::capture,
     swarm::{Servers, Swarm},

@@ -9,10 +9,12 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
-use id_harness::{Program, forget_settings, poll};
-use id_testbed::{
+use id_harness::{
+    Program,
     figures::{Row, runs},
+    forget_settings,
     logs::Log,
+    poll,
     project::{Project, capture},
     swarm::{Node, Swarm},
 };

@@ -14,7 +14,7 @@ mod testnet;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use id_testbed::project::{Project, pass};
+use id_harness::project::{Project, pass};
 
 use self::{farm::Programs, report::Report};
 pub use self::{

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
-use id_testbed::{
+use id_harness::{
     project::{Binaries, Project, capture, pass},
     swarm::{self, Node, Swarm},
 };

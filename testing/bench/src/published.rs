@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, process::Command, thread, time::Duration};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use id_testbed::{
+use id_harness::{
     figures::{Row, runs},
     project::{Binaries, Project, capture},
 };
@@ -156,7 +156,7 @@ mod tests {
 
     fn section<'a>(document: &'a str, name: &str) -> &'a str {
         let (begin, end) = (format!("<!-- {name} -->"), format!("<!-- /{name} -->"));
-        id_testbed::between(document, &begin, &end).unwrap()
+        id_harness::between(document, &begin, &end).unwrap()
     }
 
     #[test]

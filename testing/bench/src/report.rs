@@ -1,7 +1,7 @@
 //! The figures of a benchmark, which are printed as they are found, and judged by their targets.
 
 use anyhow::{Result, ensure};
-use id_testbed::figures::{MISSED, judged};
+use id_harness::figures::{MISSED, judged};
 
 #[derive(Debug, Default)]
 pub(super) struct Report {

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use id_testbed::{
+use id_harness::{
     project::{Binaries, Project},
     swarm::{self, Swarm},
     tables,

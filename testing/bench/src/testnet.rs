@@ -8,7 +8,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::Result;
 use clap::Args;
-use id_testbed::{
+use id_harness::{
     project::{Binaries, Project},
     swarm::{self, Swarm},
 };

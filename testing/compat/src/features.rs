@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::Result;
-use id_testbed::project::{Project, capture};
+use id_harness::project::{Project, capture};
 use serde::Deserialize;
 
 #[derive(Deserialize)]

@@ -12,11 +12,11 @@ mod secret;
 use std::{process::Command, thread};
 
 use anyhow::Result;
+use id_harness::project::{Project, capture};
 use id_system::{
     bindings::{js, languages, python::Package},
     examples, standalone,
 };
-use id_testbed::project::{Project, capture};
 
 use self::{
     programs::Programs,

@@ -10,8 +10,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Process, Program, Signal, forget_settings};
-use id_testbed::{
+use id_harness::{
+    Process, Program, Signal, forget_settings,
     project::{Binaries, capture},
     swarm::{Node, Swarm},
     tables,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::{
+use id_harness::{
     between,
     project::{Binaries, Project, capture, pass},
 };

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_testbed::project::{Binaries, Project, capture, cargo, pass};
+use id_harness::project::{Binaries, Project, capture, cargo, pass};
 
 use super::features;
 

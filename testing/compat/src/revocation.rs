@@ -7,8 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::poll;
-use id_testbed::{project::Binaries, swarm::REST};
+use id_harness::{poll, project::Binaries, swarm::REST};
 use serde_json::{Value, json};
 
 use super::{

@@ -3,8 +3,8 @@
 use std::{fs, mem::discriminant, process::Command, time::Instant};
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{forget_settings, poll};
-use id_testbed::{
+use id_harness::{
+    forget_settings, poll,
     project::{Binaries, capture},
     swarm::REST,
     tables,

@@ -19,7 +19,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
-use id_testbed::project::{Binaries, Project};
+use id_harness::project::{Binaries, Project};
 
 pub use self::{
     catalog::{ALL as SCENARIOS, Scenario, Tier},

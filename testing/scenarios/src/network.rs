@@ -20,7 +20,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::project::{capture, line, pass};
+use id_harness::project::{capture, line, pass};
 
 pub use self::quality::no_tap;
 pub(crate) use self::quality::{Impairment, Means};

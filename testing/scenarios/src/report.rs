@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use id_testbed::figures::Row;
+use id_harness::figures::Row;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Scenario;

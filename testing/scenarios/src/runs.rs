@@ -7,8 +7,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_harness::{poll, terminate};
-use id_testbed::swarm::REST;
+use id_harness::{poll, swarm::REST, terminate};
 
 /// What directories of runs begin with.
 pub(crate) const PREFIX: &str = "run-";

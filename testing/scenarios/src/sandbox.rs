@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::{
+use id_harness::{
     namespaces::{self, Needed},
     project::{Binaries, pass},
 };

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::Result;
-use id_testbed::project::capture;
+use id_harness::project::capture;
 
 use super::network::{Network, addr, addr6};
 

@@ -20,11 +20,13 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_harness::{Program, Watchdog, forget_settings, node_addrs, poll, terminate};
-use id_testbed::{
+use id_harness::{
+    Program, Watchdog, forget_settings,
     logs::{self, Log},
+    node_addrs, poll,
     project::{Binaries, capture},
     swarm::REST,
+    terminate,
 };
 
 pub(crate) use self::{

@@ -13,7 +13,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use id_testbed::project::{Binaries, Project};
+use id_harness::project::{Binaries, Project};
 
 use self::{
     arena::Arena,

@@ -8,8 +8,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Program, Signal, forget_settings};
-use id_testbed::{
+use id_harness::{
+    Program, Signal, forget_settings,
     project::{capture, pass},
     swarm::Swarm,
     tables,
@@ -55,7 +55,7 @@ fn check_python(scripts: &Path, programs: &Path) -> Result<()> {
             .context("the nodes never knew each other")?;
         let mut python = Command::new("python3");
         let listed = capture(python.arg(&script).arg(swarm.nodes()[0].reference()).args(args))?;
-        let line = |node: &&id_testbed::swarm::Node| format!("{}\t{}\n", node.id, node.name);
+        let line = |node: &&id_harness::swarm::Node| format!("{}\t{}\n", node.id, node.name);
         let missing = swarm.nodes().iter().find(|node| !listed.contains(&line(node)));
         ensure!(missing.is_none(), "list_peers.py doesn't show {missing:?}:\n{listed}");
         swarm.stop()?;

@@ -7,9 +7,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Program, Watchdog};
-use id_testbed::{
-    http,
+use id_harness::{
+    Program, Watchdog, http,
     project::{Project, pass},
 };
 

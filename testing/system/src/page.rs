@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, process::Command};
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use id_testbed::project::{Project, WASM, nginx, pass};
+use id_harness::project::{Project, WASM, nginx, pass};
 
 /// Looks at the peers page of real nodes in Chromium: who comes, goes and is missing, hostile names, the
 /// keyboard, no scripts, and how long thousands of rows take.

@@ -12,8 +12,10 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use id_harness::{Program, Watchdog};
-use id_testbed::project::{Project, capture, pass};
+use id_harness::{
+    Program, Watchdog,
+    project::{Project, capture, pass},
+};
 
 pub use self::readme::{check_discovery, check_listing, check_pipe};
 

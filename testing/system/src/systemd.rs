@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::project::{Binaries, Project, capture};
+use id_harness::project::{Binaries, Project, capture};
 
 const UNIT: &str = "packaging/systemd/id-node.service";
 /// The unit that runs a handler, and the page that has one.

@@ -10,8 +10,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Program, Signal, Watchdog, forget_settings};
-use id_testbed::project::{Project, capture, pass, succeeds};
+use id_harness::{
+    Program, Signal, Watchdog, forget_settings,
+    project::{Project, capture, pass, succeeds},
+};
 
 const TARGET: &str = "x86_64-pc-windows-gnu";
 const COMPILER: &str = "x86_64-w64-mingw32-gcc";

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 
 use anyhow::Result;
-use id_testbed::project::Project;
+use id_harness::project::Project;
 
 /// Makes the file that it is told to make, and says that it is clang.
 const COMPILER: &str = r#"#!/bin/sh

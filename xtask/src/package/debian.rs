@@ -3,7 +3,7 @@
 use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::{
+use id_harness::{
     between,
     project::{capture, pass},
 };

@@ -15,8 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use id_harness::Process;
-use id_testbed::{http, logs, project::capture};
+use id_harness::{Process, http, logs, project::capture};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,

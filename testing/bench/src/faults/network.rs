@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::project::capture;
+use id_harness::project::capture;
 
 /// The most members in a network. Origin: they share a /24 with the relay and the router.
 pub(super) const MAX_MEMBERS: usize = 199;

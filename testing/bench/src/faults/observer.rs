@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_testbed::http;
+use id_harness::http;
 use serde_json::Value;
 
 use super::{count::Change, journal::Journal};

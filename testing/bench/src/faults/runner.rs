@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
-use id_testbed::namespaces;
+use id_harness::namespaces;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{

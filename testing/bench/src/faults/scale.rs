@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum, value_parser};
-use id_testbed::{
+use id_harness::{
     figures::{Row, runs},
     project::{self, Project, capture},
 };

@@ -1,6 +1,6 @@
 //! The figures of each case, their targets, and their layout in the report.
 
-use id_testbed::figures::{self, runs};
+use id_harness::figures::{self, runs};
 
 use super::{
     case::{Case, Fault, SETTINGS, Scenario, Setting, System},

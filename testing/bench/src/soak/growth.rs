@@ -3,8 +3,8 @@
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use id_harness::forget_settings;
-use id_testbed::{
+use id_harness::{
+    forget_settings,
     project::capture,
     swarm::{Node, Swarm},
 };

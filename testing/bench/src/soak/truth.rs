@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_testbed::swarm::Node;
+use id_harness::swarm::Node;
 
 /// A table is wrong if it lists a node that has been gone for longer …
 const GONE: Duration = Duration::from_secs(10);

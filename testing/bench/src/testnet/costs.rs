@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::Result;
-use id_testbed::swarm::{Loopback, Node, Swarm};
+use id_harness::swarm::{Loopback, Node, Swarm};
 
 /// What was used up to a moment.
 #[derive(Debug, Clone, Copy)]

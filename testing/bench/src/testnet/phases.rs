@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use id_testbed::{
+use id_harness::{
     swarm::{Node, Swarm},
     tables::{self, Proof},
     usage::Usage,

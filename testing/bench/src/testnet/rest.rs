@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_testbed::{
+use id_harness::{
     swarm::{Node, Swarm},
     usage::Usage,
 };

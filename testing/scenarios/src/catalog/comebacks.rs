@@ -66,7 +66,7 @@ pub(super) fn advice(world: &mut World) -> Result<Finding> {
     world.start(SERVER, &[])?;
     await_agreement(world, &[HUB, SERVER])?;
     let said = cli_stderr(world, HUB, &["members"])?;
-    let advice = id_testbed::between(&said, "run `id-cli ", "`");
+    let advice = id_harness::between(&said, "run `id-cli ", "`");
     let advice: Vec<_> =
         advice.with_context(|| format!("members says {said}"))?.split(' ').collect();
     world.expect(HUB, &advice, 0)?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use id_testbed::figures::judged;
+use id_harness::figures::judged;
 
 use crate::{report::Finding, world::World};
 

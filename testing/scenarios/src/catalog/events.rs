@@ -1,7 +1,7 @@
 //! A node's events in a real browser, behind a real proxy.
 
 use anyhow::Result;
-use id_testbed::project::nginx;
+use id_harness::project::nginx;
 
 use crate::{report::Finding, world::World};
 

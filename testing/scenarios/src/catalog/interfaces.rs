@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Result;
-use id_harness::poll;
-use id_testbed::swarm::REST;
+use id_harness::{poll, swarm::REST};
 
 use super::{PATIENCE, agreed_since, since};
 use crate::{report::Finding, world::World};

@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use id_harness::poll;
-use id_testbed::swarm::REST;
+use id_harness::{poll, swarm::REST};
 use serde_json::Value;
 
 use super::PATIENCE;

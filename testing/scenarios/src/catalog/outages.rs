@@ -7,8 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::poll;
-use id_testbed::swarm::REST;
+use id_harness::{poll, swarm::REST};
 
 use super::{PATIENCE, PRIVATE, agreed_since};
 use crate::{

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_testbed::figures::{Row, runs};
+use id_harness::figures::{Row, runs};
 
 use super::{
     NONE, OPEN, Scenario,

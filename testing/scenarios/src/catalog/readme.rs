@@ -7,8 +7,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_harness::Signal;
-use id_testbed::project::capture;
+use id_harness::{Signal, project::capture};
 use serde_json::Value;
 
 use super::{manual::Section, roster::until};

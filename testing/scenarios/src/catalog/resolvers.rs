@@ -6,8 +6,7 @@ use std::{
 };
 
 use anyhow::Result;
-use id_harness::poll;
-use id_testbed::swarm::REST;
+use id_harness::{poll, swarm::REST};
 
 use super::{PATIENCE, agreed_since, since};
 use crate::{

@@ -3,8 +3,7 @@
 use std::{fs, time::Instant};
 
 use anyhow::{Context, Result, ensure};
-use id_harness::poll;
-use id_testbed::swarm::REST;
+use id_harness::{poll, swarm::REST};
 
 use super::{PATIENCE, agreed_since};
 use crate::{report::Finding, world::World};

@@ -20,8 +20,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::Signal;
-use id_testbed::project::capture;
+use id_harness::{Signal, project::capture};
 
 use self::sockets::{Web, accept, connect, echo, forward, get, listen, ping, serve};
 use super::roster::{await_agreement, until};

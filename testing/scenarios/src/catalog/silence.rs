@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::project::capture;
+use id_harness::project::capture;
 
 use super::{
     alerts::{CONFIG, MONITOR as HUB, RULES, api},

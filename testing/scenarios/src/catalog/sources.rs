@@ -1,7 +1,7 @@
 //! The ways in which `id-cli peers` finds its first node, and its advice when it finds none.
 
 use anyhow::{Result, ensure};
-use id_testbed::project::capture;
+use id_harness::project::capture;
 use serde_json::Value;
 
 use super::{PRIVATE, roster::await_agreement};

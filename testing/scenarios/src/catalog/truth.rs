@@ -9,8 +9,7 @@ mod surfaces;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use id_harness::{Program, Signal, signal};
-use id_testbed::project::capture;
+use id_harness::{Program, Signal, project::capture, signal};
 
 use self::surfaces::{Readings, Surfaces, script};
 use super::{

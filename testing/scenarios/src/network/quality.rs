@@ -3,7 +3,7 @@
 use std::{path::Path, process::Command, time::Duration};
 
 use anyhow::Result;
-use id_testbed::project::{pass, succeeds};
+use id_harness::project::{pass, succeeds};
 
 use super::{Network, batch, host_script, plug_in, port};
 

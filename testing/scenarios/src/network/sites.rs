@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, path::PathBuf, process::Command};
 
 use anyhow::{Context, Result};
-use id_testbed::project::pass;
+use id_harness::project::pass;
 
 use super::{
     HUB, Network, add_wire, batch, configure, has_ipv6, in_namespace, interfaces::in_annex,

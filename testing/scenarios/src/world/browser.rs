@@ -1,7 +1,7 @@
 //! Browser stories on a host of the lab.
 
 use anyhow::Result;
-use id_testbed::project::capture;
+use id_harness::project::capture;
 
 use super::World;
 

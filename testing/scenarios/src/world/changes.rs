@@ -8,8 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_harness::{Signal, poll};
-use id_testbed::swarm::REST;
+use id_harness::{Signal, poll, swarm::REST};
 
 use super::{World, read_addrs};
 use crate::network::Side;

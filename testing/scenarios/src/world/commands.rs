@@ -8,8 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_harness::{Program, forget_settings, poll};
-use id_testbed::{logs, project::pass, swarm::REST};
+use id_harness::{Program, forget_settings, logs, poll, project::pass, swarm::REST};
 use serde_json::Value;
 
 use super::{STOP_LIMIT, World};

@@ -3,7 +3,7 @@
 use std::{path::Path, process::Command};
 
 use anyhow::{Result, ensure};
-use id_testbed::project::{capture, pass, succeeds};
+use id_harness::project::{capture, pass, succeeds};
 
 use super::World;
 use crate::network::{DHT_HOST, Network, addr};

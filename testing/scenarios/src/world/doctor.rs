@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_testbed::project::pass;
+use id_harness::project::pass;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 

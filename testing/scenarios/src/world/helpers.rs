@@ -7,9 +7,8 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_harness::{Program, Signal, forget_settings};
-use id_testbed::{
-    logs,
+use id_harness::{
+    Program, Signal, forget_settings, logs,
     project::capture,
     speed::{self, Run},
 };

@@ -7,8 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_harness::forget_settings;
-use id_testbed::project::capture;
+use id_harness::{forget_settings, project::capture};
 use serde_json::Value;
 
 use super::World;

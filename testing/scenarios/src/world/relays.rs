@@ -7,8 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::poll;
-use id_testbed::{project::capture, swarm::REST};
+use id_harness::{poll, project::capture, swarm::REST};
 use serde_json::Value;
 
 use super::World;

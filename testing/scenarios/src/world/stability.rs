@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use id_harness::poll;
-use id_testbed::project::capture;
+use id_harness::{poll, project::capture};
 use serde_json::Value;
 
 use super::World;

@@ -3,7 +3,7 @@
 use std::{fs, path::PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::{
+use id_harness::{
     namespaces::{self, Needed},
     project::Binaries,
 };

@@ -8,8 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_harness::poll;
-use id_testbed::{swarm::Swarm, usage::Usage};
+use id_harness::{poll, swarm::Swarm, usage::Usage};
 use serde_json::Value;
 
 use super::roles::Named;

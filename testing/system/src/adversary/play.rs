@@ -10,8 +10,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Process, forget_settings, poll};
-use id_testbed::{
+use id_harness::{
+    Process, forget_settings, poll,
     project::{Binaries, capture},
     swarm::{Node, REST, Swarm},
     tables,
@@ -416,7 +416,7 @@ impl Participant {
         let line = text.lines().last().unwrap_or_default();
         serde_json::from_str(line).with_context(|| {
             let log = self.output.with_extension("log");
-            format!("no summary in {}:\n{}", self.output.display(), id_testbed::logs::tail(&log))
+            format!("no summary in {}:\n{}", self.output.display(), id_harness::logs::tail(&log))
         })
     }
 }

@@ -12,8 +12,8 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_harness::Watchdog;
-use id_testbed::{
+use id_harness::{
+    Watchdog,
     project::{Project, capture, pass},
     swarm::Loopback,
 };

@@ -9,8 +9,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Program, Watchdog, forget_settings, poll};
-use id_testbed::{
+use id_harness::{
+    Program, Watchdog, forget_settings, poll,
     project::{Binaries, Project, capture},
     swarm::{Loopback, REST},
 };

@@ -10,8 +10,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Program, Watchdog};
-use id_testbed::{
+use id_harness::{
+    Program, Watchdog,
     project::{Project, capture, pass},
     swarm::Loopback,
 };

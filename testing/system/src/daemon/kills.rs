@@ -8,8 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Signal, Watchdog, poll};
-use id_testbed::{project::Binaries, swarm::Swarm};
+use id_harness::{Signal, Watchdog, poll, project::Binaries, swarm::Swarm};
 
 use super::instance::Instance;
 

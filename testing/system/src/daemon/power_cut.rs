@@ -8,8 +8,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Program, Watchdog, forget_settings};
-use id_testbed::project::{Binaries, pass, stdout_of};
+use id_harness::{
+    Program, Watchdog, forget_settings,
+    project::{Binaries, pass, stdout_of},
+};
 
 use super::kills::LOCAL;
 

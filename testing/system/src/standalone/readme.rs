@@ -9,9 +9,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_harness::{Program, Watchdog, poll};
-use id_testbed::{
-    between,
+use id_harness::{
+    Program, Watchdog, between, poll,
     project::{Binaries, Project, capture},
     swarm::{Loopback, REST, Swarm, no_loopback},
 };

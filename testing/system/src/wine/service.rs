@@ -14,8 +14,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{PATIENCE, Program, poll};
-use id_testbed::project::capture;
+use id_harness::{PATIENCE, Program, poll, project::capture};
 
 use super::{RANDOMNESS_DLL, Wine, compile, timed};
 

@@ -13,8 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_harness::{Process, poll};
-use id_testbed::{project::capture, usage::Usage};
+use id_harness::{Process, poll, project::capture, usage::Usage};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

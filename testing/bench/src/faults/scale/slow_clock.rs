@@ -4,7 +4,7 @@
 use std::{env, ffi::OsString, fs, os::unix::process::CommandExt, path::Path, process::Command};
 
 use anyhow::{Context, Result};
-use id_testbed::project::capture;
+use id_harness::project::capture;
 
 const FACTOR: &str = "ID_BENCH_SLOW";
 /// The common origin of the clocks, which the library sets.

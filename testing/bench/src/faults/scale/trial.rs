@@ -9,8 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::poll;
-use id_testbed::usage::Usage;
+use id_harness::{poll, usage::Usage};
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -2,8 +2,7 @@
 //! testing/containers/run executes them on one.
 
 use anyhow::{Context, Result};
-use id_harness::Signal;
-use id_testbed::between;
+use id_harness::{Signal, between};
 
 use super::machines;
 use crate::{

@@ -1,8 +1,7 @@
 //! The guides to services and to DNS.
 
 use anyhow::{Result, ensure};
-use id_harness::Signal;
-use id_testbed::project::capture;
+use id_harness::{Signal, project::capture};
 
 use super::{Machine, machines};
 use crate::{

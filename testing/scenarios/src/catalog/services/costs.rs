@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_testbed::{figures::runs, project::capture};
+use id_harness::{figures::runs, project::capture};
 
 use super::{
     await_up, office,

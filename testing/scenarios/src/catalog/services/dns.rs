@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use id_testbed::project::capture;
+use id_harness::project::capture;
 
 use super::{
     WEB, await_up, office, served_by,

@@ -8,8 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Signal, known_faults::KnownFaults};
-use id_testbed::{project::capture, usage::Usage};
+use id_harness::{Signal, known_faults::KnownFaults, project::capture, usage::Usage};
 
 use super::{
     await_up, expect_reset, fails, office,

@@ -11,9 +11,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{Program, poll};
-use id_testbed::{
+use id_harness::{
+    Program,
     figures::{Row, runs},
+    poll,
     project::capture,
 };
 

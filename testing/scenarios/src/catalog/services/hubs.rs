@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::project::capture;
+use id_harness::project::capture;
 
 use super::{
     await_agreement, await_up, expect_reset, fails,

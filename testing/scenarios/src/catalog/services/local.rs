@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_testbed::project::capture;
+use id_harness::project::capture;
 
 use super::{await_up, fails, sockets::finish};
 use crate::{

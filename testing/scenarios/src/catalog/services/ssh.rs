@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use id_testbed::project::capture;
+use id_harness::project::capture;
 
 use super::{await_up, office, write_recipe};
 use crate::{

@@ -8,8 +8,7 @@ use std::{
 };
 
 use anyhow::Result;
-use id_harness::{Program, poll};
-use id_testbed::swarm::REST;
+use id_harness::{Program, poll, swarm::REST};
 
 use super::{DATABASE, OBSERVER, read};
 use crate::{

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::{figures, project::capture};
+use id_harness::{figures, project::capture};
 
 use super::{
     super::{

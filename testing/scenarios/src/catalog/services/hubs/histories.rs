@@ -11,8 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_harness::Program;
-use id_testbed::project::capture;
+use id_harness::{Program, project::capture};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{

@@ -1,8 +1,7 @@
 //! Long-running programs that use the libraries from behind strict NATs.
 
 use anyhow::{Result, ensure};
-use id_harness::Program;
-use id_testbed::project::capture;
+use id_harness::{Program, project::capture};
 use serde_json::{Value, json};
 
 use super::{Strict, await_agreement, await_count, counter, found, homes, join, star, until};

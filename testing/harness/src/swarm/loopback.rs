@@ -7,10 +7,11 @@ use std::{
     process::{Command, Stdio},
 };
 
+use crate::{
+    Process, Watchdog,
+    namespaces::{self, Needed},
+};
 use anyhow::{Context, Result, ensure};
-use id_harness::{Process, Watchdog};
-
-use crate::namespaces::{self, Needed};
 
 const PROGRAMS: [Needed; 3] =
     [namespaces::UNSHARE, ("nsenter", "--version", "util-linux"), ("ip", "-V", "iproute2")];

@@ -9,13 +9,12 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use anyhow::{Result, bail};
-use id_harness::{forget_settings, poll};
-
 use crate::{
+    forget_settings, poll,
     project::capture,
     swarm::{Node, REST, Swarm},
 };
+use anyhow::{Result, bail};
 
 /// Rest between two rounds of asking: each question is a process, and the nodes need the processor.
 const QUERY_REST: Duration = Duration::from_millis(250);

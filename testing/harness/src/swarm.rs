@@ -10,16 +10,18 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use crate::{
+    Process, Program, Watchdog, forget_settings,
+    logs::{self, Log},
+    node_addrs, poll,
+    project::line,
+    terminate,
+    usage::Usage,
+};
 use anyhow::{Context, Result, bail, ensure};
-use id_harness::{Process, Program, Watchdog, forget_settings, node_addrs, poll, terminate};
 use tempfile::TempDir;
 
 pub use self::loopback::{Loopback, obstacle as no_loopback};
-use crate::{
-    logs::{self, Log},
-    project::line,
-    usage::Usage,
-};
 
 /// How long nodes may take to say goodbye after SIGTERM.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
