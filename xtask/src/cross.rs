@@ -5,7 +5,7 @@ mod compiler;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use id_harness::project::{Project, WASM, pass};
-use id_system::wine;
+use id_scenarios::system::wine;
 
 /// The crates that people use, each behind those that it needs.
 const CRATES: [&str; 7] =

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use id_harness::project::Project;
-use id_system::{adversary, page, standalone};
+use id_scenarios::system::{adversary, page, standalone};
 
 /// What a contributor runs.
 #[derive(Debug, Parser)]

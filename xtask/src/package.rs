@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 use id_harness::project::{self, Binaries, Project, capture, pass};
-use id_system::bindings::{js, python};
+use id_scenarios::system::bindings::{js, python};
 use tempfile::TempDir;
 
 use crate::{arm::ARMV7, demo};

@@ -8,13 +8,15 @@ use std::process::{Command, ExitCode, Stdio};
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use id_harness::project::{Project, in_dir, pass};
-use id_scenarios::{SCENARIOS, Tier};
-use id_system::{
-    adversary,
-    bindings::{js, languages, python},
-    daemon, examples, metrics,
-    page::Page,
-    systemd,
+use id_scenarios::{
+    SCENARIOS, Tier, compat,
+    system::{
+        adversary,
+        bindings::{js, languages, python},
+        daemon, examples, metrics,
+        page::Page,
+        systemd,
+    },
 };
 use libtest_mimic::{Arguments, Trial};
 
@@ -43,7 +45,7 @@ impl Fixture {
                 python::Package::assemble(project)?;
                 js::install(project)
             }
-            Self::LastRelease => id_compat::prepare(project),
+            Self::LastRelease => compat::prepare(project),
         }
     }
 }
@@ -70,12 +72,12 @@ pub(crate) fn all() -> Vec<Trial> {
         test("service::power-cut", |it| daemon::cut_power(&it.built_binaries()?)),
         test("service::unit-file", systemd::verify),
         test("service::systemd", systemd::live),
-        test("compat::network", id_compat::check_network),
-        test("compat::secret", id_compat::check_secret),
-        test("compat::programs", id_compat::check_programs),
-        test("compat::bindings", id_compat::check_bindings),
-        test("release::compat::revocation", id_compat::check_revocation),
-        test("release::compat::own-lock", id_compat::check_own_lock),
+        test("compat::network", compat::check_network),
+        test("compat::secret", compat::check_secret),
+        test("compat::programs", compat::check_programs),
+        test("compat::bindings", compat::check_bindings),
+        test("release::compat::revocation", compat::check_revocation),
+        test("release::compat::own-lock", compat::check_own_lock),
         test("release::lab::hundred-at-rest::alone", |it| {
             id_bench::check_rest(&it.built_binaries()?)
         }),

@@ -1,14 +1,18 @@
-//! `cargo xtask lab`: real nodes, each in a network namespace of its own, and a real mainline DHT.
+//! The checks of the built programs: in the lab, beside [other software](system), and beside the
+//! [last release](compat).
 //!
+//! The lab has real nodes, each in a network namespace of its own, and a real mainline DHT.
 //! Each scenario runs in a new instance of this program, inside user, network, mount and PID
 //! namespaces. No packet leaves them, and the kernel cleans them up however the scenario ends. The
 //! result is returned as a line of JSON. See CONTRIBUTING.md.
 
 mod catalog;
+pub mod compat;
 mod network;
 mod report;
 mod runs;
 mod sandbox;
+pub mod system;
 mod third_parties;
 mod world;
 

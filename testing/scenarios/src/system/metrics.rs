@@ -14,7 +14,7 @@ use id_harness::{
 
 const RULES: &str = "docs/alerts.yml";
 /// Whether each fires where it should, and nowhere else.
-const RULES_TEST: &str = "testing/system/alerts.test.yml";
+const RULES_TEST: &str = "testing/scenarios/src/system/alerts.test.yml";
 /// Reads OpenMetrics as strictly as its specification is.
 const PARSE: &str = "import sys
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse

@@ -152,7 +152,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::adversary::arena;
+    use crate::system::adversary::arena;
 
     #[test]
     fn names_are_unique() {

@@ -16,7 +16,7 @@ use id_harness::{
 };
 use serde_json::{Value, json};
 
-use crate::bindings::{js, python::Package};
+use crate::system::bindings::{js, python::Package};
 
 /// Timeout for a change to reach the operator's node, generous enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -197,8 +197,8 @@ impl Site {
     }
 
     fn outsider(&self, settings: &Value, targets: &[Program]) -> Result<Program> {
-        let mut command =
-            self.python(&self.root.join("testing/system/src/bindings/languages/outsider.py"));
+        let mut command = self
+            .python(&self.root.join("testing/scenarios/src/system/bindings/languages/outsider.py"));
         command.arg(settings.to_string());
         for target in targets {
             command.arg(format!("{}@{}", target.value("id")?, target.value("ticket")?));

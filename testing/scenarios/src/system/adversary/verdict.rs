@@ -223,7 +223,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::adversary::roles;
+    use crate::system::adversary::roles;
 
     fn good() -> Findings {
         Findings {

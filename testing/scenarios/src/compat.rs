@@ -13,14 +13,14 @@ use std::{process::Command, thread};
 
 use anyhow::Result;
 use id_harness::project::{Project, capture};
-use id_system::{
-    bindings::{js, languages, python::Package},
-    examples, standalone,
-};
 
 use self::{
     programs::Programs,
     release::{Lock, Release},
+};
+use crate::system::{
+    bindings::{js, languages, python::Package},
+    examples, standalone,
 };
 
 /// Builds the release's `id-node` and `id-cli`, and compiles its README programs and examples with

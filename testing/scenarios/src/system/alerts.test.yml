@@ -1,5 +1,5 @@
 # Each rule of docs/alerts.yml, at a node that is as it describes and at one that is well: `promtool test rules` runs it.
-rule_files: [../../docs/alerts.yml]
+rule_files: [../../../../docs/alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m
