@@ -91,15 +91,15 @@ const BANS: &[Ban] = &[
         words: &["unbounded_channel", "unbounded"],
     },
     Ban {
-        rule: "hostile roles do not use our client",
-        paths: &["testing/adversary/src"],
-        except: &["testing/adversary/src/bin/id-prober.rs"],
-        words: &["id_client"],
+        rule: "hostile roles use neither our client nor our node",
+        paths: &["testing/lab/src/bin/id-adversary"],
+        except: &[],
+        words: &["id_client", "id_discovery", "id_node", "id_cli"],
     },
     Ban {
         rule: "hostile roles dial through the guard",
-        paths: &["testing/adversary/src"],
-        except: &["testing/adversary/src/persona.rs", "testing/adversary/src/bin/id-prober.rs"],
+        paths: &["testing/lab/src/bin/id-adversary"],
+        except: &["testing/lab/src/bin/id-adversary/persona.rs"],
         words: &["Endpoint::builder", "Endpoint::bind"],
     },
     Ban {
@@ -168,12 +168,6 @@ const DEPENDENCY_BANS: &[DependencyBan] = &[
         package: "id-cli",
         features: &["--all-features"],
         banned: &["id-fuzz", "allocation-counter"],
-    },
-    DependencyBan {
-        rule: "the adversary is made of nothing of the node's",
-        package: "id-adversary",
-        features: &[],
-        banned: &["id-node", "id-cli"],
     },
 ];
 
