@@ -130,7 +130,7 @@ fn start_server(setup: &Setup, swarm: &mut Swarm, server: Server) -> Result<Opti
                 Command::new("sh").args(["-c", CERTIFY, "certify", RELAY_NAME]).current_dir(&dir),
             )?;
             command.args(["relay", "--bind", "127.0.0.1:443", "--cert-dir"]).arg(&dir);
-            let relay = Some((format!("https://{RELAY_NAME}"), dir.join("ca.crt")));
+            let relay = Some((format!("https://{RELAY_NAME}"), Some(dir.join("ca.crt"))));
             swarm.set_servers(Servers { dht: None, relay });
         }
     }

@@ -50,8 +50,8 @@ pub struct Swarm {
 pub struct Servers {
     /// The address of a DHT node.
     pub dht: Option<String>,
-    /// The URL of a relay, and the file with the certificate of its authority.
-    pub relay: Option<(String, PathBuf)>,
+    /// The URL of a relay, and the file with the certificate of its authority if it uses TLS.
+    pub relay: Option<(String, Option<PathBuf>)>,
 }
 
 /// One running node.
@@ -148,7 +148,12 @@ impl Swarm {
 
     /// Starts one more node and waits until it serves.
     pub fn start(&mut self, name: &str) -> Result<&Node> {
-        let mut command = self.command(name);
+        self.start_with(name, &["--name", name])
+    }
+
+    /// Starts a node with further flags, and waits until it serves. `name` only names its files.
+    pub fn start_with(&mut self, name: &str, flags: &[&str]) -> Result<&Node> {
+        let mut command = self.command(name, flags);
         let log_path = self.dir.path().join(format!("{name}.log"));
         command.stderr(File::create(&log_path)?);
 
@@ -215,12 +220,14 @@ impl Swarm {
         Ok(())
     }
 
-    fn command(&self, name: &str) -> Command {
+    fn command(&self, name: &str, flags: &[&str]) -> Command {
         let mut command = self.program(&self.binary);
         command
             .current_dir(self.dir.path())
             .args(["--bind", "127.0.0.1:0"])
-            .args(["--data-dir", name, "--name", name, "--log-format", "json", "-v"])
+            .args(["--data-dir", name])
+            .args(flags)
+            .args(["--log-format", "json", "-v"])
             .args(&self.flags);
         match &self.servers.dht {
             Some(addr) => command.args(["--dht-bootstrap", addr]),
@@ -228,7 +235,8 @@ impl Swarm {
         };
         match &self.servers.relay {
             Some((url, authority)) => {
-                command.args(["--relay", url]).env("SSL_CERT_FILE", authority)
+                let authority = authority.iter().map(|file| ("SSL_CERT_FILE", file));
+                command.args(["--relay", url]).envs(authority)
             }
             None => command.args(["--relay", "disabled"]),
         };
@@ -257,10 +265,19 @@ impl Node {
         format!("{}@{}", self.id, self.addrs.join(","))
     }
 
+    /// Returns the ticket that it printed at its start.
+    pub fn ticket(&self) -> Result<String> {
+        self.program.value("ticket")
+    }
+
+    /// Returns the URL of its page.
+    pub fn url(&self) -> Result<String> {
+        self.program.value("http")
+    }
+
     /// Returns the address of its HTTP server.
     pub fn http_addr(&self) -> Result<String> {
-        let url = self.program.value("http")?;
-        Ok(url.split('/').nth(2).context("its HTTP server is off")?.to_owned())
+        Ok(self.url()?.split('/').nth(2).context("its HTTP server is off")?.to_owned())
     }
 
     /// Its process id.

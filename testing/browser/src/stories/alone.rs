@@ -8,7 +8,7 @@ use crate::nodes::Nodes;
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let (browser, mut nodes) = (&stage.browser, Nodes::new(&stage.node)?);
     let node = nodes.start("hermit")?;
-    browser.open(&node.url).await?;
+    browser.open(&node.url()?).await?;
     browser.expect("it shows itself", &format!("{N_ROWS} === 1")).await?;
     let own = serde_json::json!(node.id);
     let shown: bool =

@@ -13,7 +13,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     for name in NAMES {
         let node = nodes.start(name)?;
         if url.is_empty() {
-            url = node.url.clone();
+            url = node.url()?;
         }
     }
     browser.open(&url).await?;

@@ -30,7 +30,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     for name in NAMES {
         let node = nodes.start(name)?;
         peers.push([node.id.clone(), name.to_owned(), "verified".to_owned()]);
-        url.clone_from(&node.url);
+        url = node.url()?;
     }
     peers.sort();
     browser.open(&url).await?;

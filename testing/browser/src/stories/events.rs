@@ -44,7 +44,7 @@ struct Listener {
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let program = stage.nginx.as_ref().context("--nginx is missing")?;
     let (browser, mut nodes) = (&stage.browser, Nodes::new(&stage.node)?);
-    let node = nodes.start("lookout")?.http_addr()?;
+    let node = nodes.start("lookout")?.http_addr()?.parse()?;
     let mut nginx = Nginx::start(program, node).await?;
     let mut direct = Listener::open(node, "HTTP/1.1").await?;
     let start = direct.arrivals.borrow()[0].0["id"].clone();

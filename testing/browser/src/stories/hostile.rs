@@ -30,7 +30,7 @@ async fn real(stage: &Stage) -> Result<()> {
     for name in SAYABLE {
         let node = nodes.start(name)?;
         if url.is_empty() {
-            url = node.url.clone();
+            url = node.url()?;
         }
     }
     browser.open(&url).await?;

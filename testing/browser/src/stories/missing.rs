@@ -25,7 +25,7 @@ const SORT_NEXT_TABLE: &str = "addEventListener('htmx:after:swap', () => \
 
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let (browser, mut nodes) = (&stage.browser, Nodes::new(&stage.node)?);
-    let urls = NODES.iter().map(|(name, tags)| Ok(nodes.start_tagged(name, tags)?.url.clone()));
+    let urls = NODES.iter().map(|(name, tags)| nodes.start_tagged(name, tags)?.url());
     let urls = urls.collect::<Result<Vec<_>>>()?;
     browser.open(&urls[0]).await?;
     browser.until("six are known", &format!("{N_ROWS} === 6")).await?;

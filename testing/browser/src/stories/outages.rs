@@ -13,7 +13,7 @@ const IS_SORTED: &str =
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let program = stage.nginx.as_ref().context("--nginx is missing")?;
     let (browser, mut nodes) = (&stage.browser, Nodes::new(&stage.node)?);
-    let mut nginx = Nginx::start(program, nodes.start("lookout")?.http_addr()?).await?;
+    let mut nginx = Nginx::start(program, nodes.start("lookout")?.http_addr()?.parse()?).await?;
     // A wall display logs in to its proxy by such a URL.
     browser.open(&format!("http://user:password@{}/peers", nginx.addr)).await?;
     nodes.start("ash")?;
