@@ -1,6 +1,6 @@
 //! Locates a peer's HTTP server by asking the server at each candidate address for its node id.
 //!
-//! Requests have fixed paths and never contain the id, so a server cannot pass by echoing them.
+//! The request has a fixed path and never contains the id, so a server cannot pass by echoing it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,9 +12,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use id_client::{AddressPolicy, Client};
 use id_discovery::daemon::Responder;
 use id_proto::iroh_base::{PublicKey, TransportAddr};
-use id_render::PORT_TAG;
 use iroh::Endpoint;
-use serde::Deserialize;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -37,8 +35,6 @@ const TIMEOUT: Duration = Duration::from_millis(1500);
 const PREFERENCE_DELAY: Duration = Duration::from_millis(250);
 /// Maximum length of a response head. Origin: ours has about 500 bytes.
 const MAX_HEAD_LEN: u64 = 8 * 1024;
-/// Maximum length of a `/peers.json` response. Origin: about 2,000 peers.
-const MAX_DOCUMENT_LEN: u64 = 2 * 1024 * 1024;
 
 /// A snapshot of the node's state for one round of checks.
 #[derive(Debug)]
@@ -58,12 +54,10 @@ impl Prober {
     /// Returns the best address of the peer's HTTP server, or `None` if no address is proven.
     pub(super) async fn locate(&self, check: &Check) -> Option<Found> {
         let Check { peer, listener, last, .. } = check;
-        if let Some(addr) = *last {
-            // An earlier release names itself only in a large document, which is read once.
-            let identity = identify(addr).await;
-            if identity == Some(Identity::Node(*peer)) || identity == Some(Identity::Unnamed) {
-                return Some(Found::Http(addr));
-            }
+        if let Some(addr) = *last
+            && node_at(addr).await == Some(*peer)
+        {
+            return Some(Found::Http(addr));
         }
         let at = |ip| SocketAddr::new(ip, listener.port);
         let mut search = Search::new(*peer);
@@ -140,7 +134,7 @@ impl Search {
         let probe = |(rank, addr)| async move { (rank, node_at(addr).await) };
         let mut probes: FuturesUnordered<_> =
             addrs.iter().copied().enumerate().map(probe).collect();
-        let (mut best, mut deadline) = (None::<usize>, Instant::now() + 2 * TIMEOUT);
+        let (mut best, mut deadline) = (None::<usize>, Instant::now() + TIMEOUT);
         while let Ok(Some((rank, node))) = timeout_at(deadline, probes.next()).await {
             pending.remove(&rank);
             if node == Some(self.peer) {
@@ -157,44 +151,11 @@ impl Search {
     }
 }
 
-/// A server's response to `/livez`.
-#[derive(Debug, PartialEq, Eq)]
-enum Identity {
-    Node(PublicKey),
-    /// A success without [`ID_HEADER`]: an earlier release, or another program.
-    Unnamed,
-}
-
-async fn identify(addr: SocketAddr) -> Option<Identity> {
-    let response = request(addr, "HEAD", "/livez", MAX_HEAD_LEN).await?;
-    let mut lines = response.lines();
-    let is_ok = lines.next()?.split(' ').nth(1) == Some("200");
-    let mut headers = lines.map_while(|line| line.split_once(':'));
-    match headers.find(|(name, _)| name.eq_ignore_ascii_case(ID_HEADER)) {
-        Some((_, id)) => id.trim().parse().ok().map(Identity::Node),
-        None => is_ok.then_some(Identity::Unnamed),
-    }
-}
-
 /// Returns the id of the node that serves HTTP at `addr`.
 async fn node_at(addr: SocketAddr) -> Option<PublicKey> {
-    #[derive(Deserialize)]
-    struct Document {
-        peers: Vec<Peer>,
-    }
-    #[derive(Deserialize)]
-    struct Peer {
-        node_id: String,
-        depth: Option<u32>,
-    }
-
-    if let Identity::Node(id) = identify(addr).await? {
-        return Some(id);
-    }
-    let path = format!("/peers.json?tag={PORT_TAG}");
-    let response = request(addr, "GET", &path, MAX_DOCUMENT_LEN).await?;
-    let document: Document = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
-    document.peers.iter().find(|peer| peer.depth == Some(0))?.node_id.parse().ok()
+    let response = request(addr, "HEAD", "/livez", MAX_HEAD_LEN).await?;
+    let mut headers = response.lines().skip(1).map_while(|line| line.split_once(':'));
+    headers.find(|(name, _)| name.eq_ignore_ascii_case(ID_HEADER))?.1.trim().parse().ok()
 }
 
 /// Returns at most `max_len` bytes of the response, which HTTP/1.0 keeps from being chunked.
@@ -254,13 +215,6 @@ mod tests {
         let mut search = Search::new(id(1));
         assert_eq!(search.best_of(vec![other.0]).await, None);
         assert_eq!(search.foreign, [other.0].into());
-    }
-
-    #[tokio::test]
-    async fn earlier_release_is_identified_by_its_document() {
-        let peer = |seed, depth| format!(r#"{{"node_id":"{}","depth":{depth}}}"#, id(seed));
-        let old = server(format!("\r\n{{\"peers\":[{},{}]}}", peer(2, 1), peer(1, 0))).await;
-        assert_eq!(node_at(old.0).await, Some(id(1)));
     }
 
     #[tokio::test]
