@@ -93,9 +93,8 @@ impl From<&model::Peer> for Peer {
 /// Reads and validates a document.
 pub(crate) fn read(path: &Path) -> Result<Document, CliError> {
     let said = |what: String| CliError::usage(format!("{}: {what}", path.display()));
-    let bytes = read_capped(path, MAX_FILE_LEN).map_err(|error| said(error.to_string()))?;
-    let bytes = text::without_mark(bytes).map_err(|error| said(error.to_string()))?;
-    parse(&bytes)
+    let text = read_capped(path, MAX_FILE_LEN).and_then(|bytes| text::decode(&bytes));
+    parse(text.map_err(|error| said(error.to_string()))?.as_bytes())
         .map_err(|what| said(what).with_hint("expected the output of `id-cli peers --json`"))
 }
 

@@ -32,12 +32,6 @@ pub enum ListError {
         /// The line's content, truncated if long.
         found: String,
     },
-    /// A line of a file is not valid UTF-8.
-    #[error("line {line}: invalid UTF-8")]
-    NotText {
-        /// The line number, starting at 1.
-        line: usize,
-    },
     /// An item of a comma-separated list is not a valid node id.
     #[error("invalid node id {found:?}: expected 64 hex digits")]
     BadItem {
@@ -76,13 +70,10 @@ pub fn parse_list(bytes: &[u8]) -> Result<BTreeSet<PublicKey>, ListError> {
     if bytes.len() as u64 > MAX_LIST_LEN {
         return Err(ListError::TooLong);
     }
-    // Windows editors add a byte-order mark, or save UTF-16.
-    let decoded = text::decode(bytes).map(|text| text::with_line_feeds(&text));
-    let bytes = decoded.as_ref().map_or(bytes, |text| text.as_bytes());
+    // Ids are ASCII, so comments may be in any encoding.
+    let text = text::with_line_feeds(&text::decode_lossy(bytes));
     let mut ids = BTreeSet::new();
-    for (number, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        let line = std::str::from_utf8(line);
-        let line = line.map_err(|_| ListError::NotText { line: number + 1 })?;
+    for (number, line) in text.lines().enumerate() {
         let item = line.split('#').next().unwrap_or_default().trim();
         if item.is_empty() {
             continue;
@@ -146,8 +137,14 @@ mod tests {
         assert!(parse_list(two.as_bytes()).unwrap_err().to_string().starts_with("line 1: "));
         let long = "x".repeat(10_000);
         assert!(parse_list(long.as_bytes()).unwrap_err().to_string().len() < 200);
-        let not_text = [b"# fine\n".as_slice(), &[0xff]].concat();
-        assert_eq!(parse_list(&not_text).unwrap_err().to_string(), "line 2: invalid UTF-8");
+    }
+
+    #[test]
+    fn invalid_utf8_is_an_error_only_outside_comments() {
+        let list = [b"# B\xfcro\n", id(1).to_string().as_bytes(), b" # caf\xe9\n"].concat();
+        assert_eq!(parse_list(&list).unwrap(), ids(&[1]));
+        let error = parse_list(b"# fine\n\xff").unwrap_err();
+        assert!(matches!(error, ListError::BadLine { line: 2, .. }), "{error}");
     }
 
     #[test]
@@ -192,13 +189,12 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_yield_list_or_line_error(bytes: Vec<u8>) {
-            let n_lines = 1 + bytes.iter().filter(|byte| **byte == b'\n').count();
+            let n_lines = 1 + bytes.iter().filter(|byte| matches!(byte, b'\n' | b'\r')).count();
             match parse_list(&bytes) {
                 Ok(ids) => prop_assert!(ids.len() <= n_lines),
                 Err(ListError::BadLine { line, found }) => {
                     prop_assert!((1..=n_lines).contains(&line) && !found.is_empty());
                 }
-                Err(ListError::NotText { line }) => prop_assert!((1..=n_lines).contains(&line)),
                 Err(error) => prop_assert!(false, "{error}"),
             }
         }

@@ -9,6 +9,7 @@ use std::{
     path::Path,
 };
 
+use encoding_rs::UTF_8;
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 use id_proto::INVISIBLE;
 
@@ -100,35 +101,17 @@ pub fn without_tickets(text: &str) -> String {
 ///
 /// Fails if the bytes are in neither encoding.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => std::str::from_utf8(rest).ok().map(str::to_owned),
-        bytes => std::str::from_utf8(bytes).ok().map(str::to_owned),
-    };
-    let why = "invalid text encoding: save the file as UTF-8";
-    text.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, why))
-}
-
-/// Converts bytes with a byte-order mark to plain UTF-8. Returns other bytes unchecked.
-///
-/// # Errors
-///
-/// Fails if the bytes are invalid in the encoding that their mark names.
-pub fn without_mark(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
-    match bytes.as_slice() {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
-            decode(&bytes).map(String::into_bytes)
-        }
-        _ => Ok(bytes),
+    let (text, _, has_errors) = UTF_8.decode(bytes);
+    if has_errors {
+        let why = "invalid text encoding: save the file as UTF-8";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
+    Ok(text.into_owned())
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, odd) = bytes.as_chunks::<2>();
-    let units = pairs.iter().copied().map(unit);
-    let text = char::decode_utf16(units).collect::<Result<_, _>>().ok();
-    text.filter(|_| odd.is_empty())
+/// Like [`decode`], but replaces invalid sequences with U+FFFD. ASCII in a legacy encoding survives.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    UTF_8.decode(bytes).0.into_owned()
 }
 
 /// Reads and [`decode`]s a file. Returns `None`, without reading on, if it exceeds `max` bytes.
@@ -201,6 +184,7 @@ mod tests {
         }
         for bytes in [&b"b\xfcro"[..], &[0xff, 0xfe, 0], &[0xff, 0xfe, 0, 0xd8]] {
             assert!(decode(bytes).is_err(), "{bytes:?}");
+            assert!(decode_lossy(bytes).contains('\u{fffd}'), "{bytes:?}");
         }
     }
 }

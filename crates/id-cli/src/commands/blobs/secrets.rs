@@ -153,8 +153,7 @@ pub(super) fn enclosing_data_dir(path: &Path) -> Option<PathBuf> {
 /// Reads a small regular file. Pipes are left alone, since reading would drain them.
 pub(super) fn read(file: &Path) -> Option<String> {
     fs::metadata(file).ok().filter(|it| it.is_file() && it.len() <= MAX_LEN)?;
-    let bytes = fs::read(file).ok()?;
-    Some(text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
+    Some(text::decode_lossy(&fs::read(file).ok()?))
 }
 
 /// Returns whether a line of a configuration or environment file assigns a literal secret.

@@ -3,6 +3,7 @@
 use std::io::{BufReader, Read};
 
 use anyhow::{Context, Result};
+use encoding_rs::UTF_8;
 
 use crate::exit::CliError;
 
@@ -45,11 +46,11 @@ impl<R: Read> Script<R> {
         if line.len() > MAX_LINE {
             return Err(CliError::usage(format!("line {number} is longer than 64 KiB")).into());
         }
-        let line = String::from_utf8(line)
-            .map_err(|_| CliError::usage(format!("line {number} is not valid UTF-8")))?;
-        // Windows editors add a byte order mark.
-        let line = line.strip_prefix('\u{feff}').unwrap_or(&line);
-        Ok(Some(line.to_owned()))
+        let (line, has_errors) = UTF_8.decode_with_bom_removal(&line);
+        if has_errors {
+            return Err(CliError::usage(format!("line {number} is not valid UTF-8")).into());
+        }
+        Ok(Some(line.into_owned()))
     }
 
     /// Returns the number of the last line read, starting at 1.

@@ -139,7 +139,7 @@ fn decode(source: Box<dyn Read>) -> Result<String> {
     source.take(MAX_FILE_LEN + 1).read_to_end(&mut bytes)?;
     ensure!(bytes.len() as u64 <= MAX_FILE_LEN, "too large for an invitation");
     // Lossy decoding is safe: the invitation is ASCII, whatever the encoding of the text around it.
-    Ok(String::from_utf8_lossy(&text::without_mark(bytes)?).into_owned())
+    Ok(text::decode_lossy(&bytes))
 }
 
 #[cfg(test)]

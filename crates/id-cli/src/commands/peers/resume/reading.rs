@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use encoding_rs::{Encoding, UTF_8};
 use id_client::{
     Answer, Named, Past, PathKind, RejectReason, Route, Use,
     id_proto::{
@@ -91,14 +92,13 @@ pub(super) fn read(
     Ok(noted)
 }
 
-/// Strips a UTF-8 byte order mark, and rejects UTF-16.
+/// Strips a byte order mark. Rejects UTF-16, to which the journal's UTF-8 cannot be appended.
 fn without_mark(line: &[u8]) -> Result<&[u8], String> {
-    match line {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-            Err("an editor has saved it as UTF-16: save it as UTF-8".to_owned())
-        }
-        [0xef, 0xbb, 0xbf, line @ ..] | line => Ok(line),
+    let (encoding, mark_len) = Encoding::for_bom(line).unwrap_or((UTF_8, 0));
+    if encoding != UTF_8 {
+        return Err("an editor has saved it as UTF-16: save it as UTF-8".to_owned());
     }
+    Ok(&line[mark_len..])
 }
 
 /// Checks that a trailing partial line is ours, because it will be truncated.
