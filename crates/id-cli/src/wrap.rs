@@ -1,8 +1,12 @@
 //! Word wrapping, and the width of the terminal.
+//!
+//! textwrap would move an overlong value, such as a ticket, away from its key, and its word
+//! separators cannot depend on the line's width, as that of [`message`] does.
 
 use std::io::{stderr, stdout};
 
 use terminal_size::{Width, terminal_size_of};
+use unicode_width::UnicodeWidthStr;
 
 /// Returns the number of columns, if stdout is a terminal.
 pub(crate) fn stdout_width() -> Option<usize> {
@@ -14,12 +18,12 @@ pub(crate) fn stderr_width() -> Option<usize> {
     terminal_size_of(stderr()).map(|(Width(width), _)| width.into())
 }
 
-/// Joins `words`, which include their separators, into lines of at most `max` characters, and
+/// Joins `words`, which include their separators, into lines of at most `max` columns, and
 /// indents all but the first. An overlong word, such as an id, stays whole.
 pub(crate) fn lines<'a>(words: impl Iterator<Item = &'a str>, indent: usize, max: usize) -> String {
     let (mut fitted, mut width) = (String::new(), 0);
     for word in words {
-        let len = word.trim_end().chars().count();
+        let len = word.trim_end().width();
         if len > 0 && width + len > max && width > indent {
             fitted.truncate(fitted.trim_end().len());
             fitted += "\n";
@@ -27,7 +31,7 @@ pub(crate) fn lines<'a>(words: impl Iterator<Item = &'a str>, indent: usize, max
             width = indent;
         }
         fitted += word;
-        width += word.chars().count();
+        width += word.width();
     }
     fitted
 }
@@ -41,7 +45,7 @@ pub(crate) fn message(text: &str, max: usize) -> String {
         c == ' ' && !is_quoted
     });
     let words = phrases.flat_map(|phrase| {
-        let is_long = phrase.chars().count() + INDENT > max;
+        let is_long = phrase.width() + INDENT > max;
         phrase.split_inclusive(move |c| is_long && c == ' ')
     });
     lines(words, INDENT, max)
@@ -57,5 +61,11 @@ mod tests {
         assert_eq!(message(text, 80), text);
         assert_eq!(message(text, 34), "error: no peer responds;\n  `id-cli doctor` tests them");
         assert_eq!(message("`id-cli doctor`", 10), "`id-cli\n  doctor`");
+    }
+
+    #[test]
+    fn width_counts_columns() {
+        assert_eq!(message("東京 大阪", 8), "東京\n  大阪");
+        assert_eq!(message("bu\u{308}ro bu\u{308}ro", 9), "bu\u{308}ro bu\u{308}ro");
     }
 }

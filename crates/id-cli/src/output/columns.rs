@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
+use unicode_width::UnicodeWidthStr;
 
 use crate::wrap;
 
@@ -79,8 +80,7 @@ impl Grid {
             let cells = self.rows.iter().filter_map(|row| row.get(at));
             let needed = match at + 1 == widths.len() {
                 true => {
-                    let words =
-                        cells.flat_map(|it| words(it)).map(|it| it.trim_end().chars().count());
+                    let words = cells.flat_map(|it| words(it)).map(|it| it.trim_end().width());
                     words.fold(MIN_ROOM, usize::max).min(*width)
                 }
                 false => *width,
@@ -97,13 +97,8 @@ impl Grid {
     }
 
     fn widths(&self) -> Vec<usize> {
-        let width = |at| {
-            self.rows
-                .iter()
-                .filter_map(|row| row.get(at))
-                .map(|it: &String| it.chars().count())
-                .max()
-        };
+        let width =
+            |at| self.rows.iter().filter_map(|row| row.get(at)).map(|it: &String| it.width()).max();
         (0..self.rows[0].len()).map(|at| width(at).unwrap_or(0)).collect()
     }
 
@@ -151,6 +146,14 @@ mod tests {
             "NAME   ADDRESS\nattic  192.168.1.21\n\nNAME   PATH\nattic  direct\n"
         );
         assert_eq!(grid.stacked(80), grid.text(None));
+    }
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        let grid = Grid::new(&["NAME", "PATH"], [vec!["東京駅".to_owned(), "direct".to_owned()]]);
+        assert_eq!(grid.width(), 14);
+        assert_eq!(grid.text(Some(14)), "NAME    PATH\n東京駅  direct\n");
+        assert_eq!(grid.text(Some(13)), "NAME\n  PATH\n東京駅\n  direct\n");
     }
 
     proptest! {
