@@ -25,7 +25,7 @@ use tracing::debug;
 use super::{
     clients::{Clients, Credentials},
     refusals::Refusal,
-    request::{Route, binding, route},
+    request::{Route, route},
     socket::Socket,
 };
 
@@ -103,10 +103,9 @@ async fn respond(
         let len = (&mut stream).take(room as u64).read_buf(&mut head).await?;
         ensure!(len > 0, "the request is incomplete or too long");
     }
-    let text = str::from_utf8(&head).unwrap_or_default();
-    let status = match route(text, &me) {
-        Route::Relay { token } => {
-            let (token, binding) = (token.to_owned(), binding(text).to_owned());
+    let status = match route(&head, &me) {
+        Route::Relay { token, binding } => {
+            let (token, binding) = (token.to_owned(), binding.to_owned());
             return upgrade(stream, head, Credentials { token, binding, hub: me }, from, clients)
                 .await;
         }

@@ -1,33 +1,47 @@
 //! Routes the one HTTP request of a connection. Sans-IO.
 
+use httparse::{EMPTY_HEADER, Header, Request, Status};
 use id_proto::{
     hub::{BINDING_HEADER, Hub},
     iroh_base::PublicKey,
 };
 use iroh_relay::http::ProtocolVersion;
 
+/// Maximum number of headers. Origin: the limit of tokio-websockets, which reads an upgrade again.
+const MAX_HEADERS: usize = 64;
+
 /// What a request asks for.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Route<'a> {
-    /// An upgrade to iroh's relay protocol. The token is empty if the client has none.
-    Relay { token: &'a str },
+    /// An upgrade to iroh's relay protocol. `binding` is the client's proof that it means to log in
+    /// at this hub. Each field is empty if the client has sent none.
+    Relay { token: &'a str, binding: &'a str },
     /// An upgrade without a protocol version that the hub speaks. A proxy may have removed the header.
     Unsupported,
     /// A measurement of the latency, or a check of the hub's id.
     Probe,
-    /// Any other path, including that of another hub.
+    /// Any other path, including that of another hub, or an invalid request.
     NotFound,
 }
 
 /// Returns the route of the request `head` at the hub `me`.
 ///
 /// iroh-relay 1.4 replaces the path of a relay's URL, and later versions append to it.
-pub(super) fn route<'a>(head: &'a str, me: &PublicKey) -> Route<'a> {
-    let target = head.strip_prefix("GET ").and_then(|it| it.split(' ').next()).unwrap_or_default();
+pub(super) fn route<'a>(head: &'a [u8], me: &PublicKey) -> Route<'a> {
+    let mut headers = [EMPTY_HEADER; MAX_HEADERS];
+    let mut request = Request::new(&mut headers);
+    let (Ok(Status::Complete(_)), Some("GET"), Some(target)) =
+        (request.parse(head), request.method, request.path)
+    else {
+        return Route::NotFound;
+    };
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let own = Hub::path(me);
     match path.strip_prefix(own.trim_end_matches('/')).unwrap_or(path) {
-        "/relay" if offers_version(head) => Route::Relay { token: token(head, query) },
+        "/relay" if offers_version(request.headers) => Route::Relay {
+            token: token(request.headers, query),
+            binding: values(request.headers, BINDING_HEADER).next().unwrap_or(""),
+        },
         "/relay" => Route::Unsupported,
         "/ping" => Route::Probe,
         _ if path == own => Route::Probe,
@@ -35,25 +49,20 @@ pub(super) fn route<'a>(head: &'a str, me: &PublicKey) -> Route<'a> {
     }
 }
 
-/// Returns the client's proof that it means to log in at this hub, or an empty text.
-pub(super) fn binding(head: &str) -> &str {
-    headers(head, BINDING_HEADER).next().unwrap_or("")
-}
-
-fn offers_version(head: &str) -> bool {
-    let mut offered = headers(head, "sec-websocket-protocol").flat_map(|it| it.split(','));
+fn offers_version(headers: &[Header<'_>]) -> bool {
+    let mut offered = values(headers, "sec-websocket-protocol").flat_map(|it| it.split(','));
     offered.any(|it| it.trim() == ProtocolVersion::V2.to_str())
 }
 
 /// A browser cannot set the header, and uses the query.
-fn token<'a>(head: &'a str, query: &'a str) -> &'a str {
-    let in_header = headers(head, "authorization").find_map(|it| it.strip_prefix("Bearer "));
+fn token<'a>(headers: &[Header<'a>], query: &'a str) -> &'a str {
+    let in_header = values(headers, "authorization").find_map(|it| it.strip_prefix("Bearer "));
     in_header.or_else(|| query.split('&').find_map(|it| it.strip_prefix("token="))).unwrap_or("")
 }
 
-fn headers<'a>(head: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
-    let all = head.lines().skip(1).filter_map(|line| line.split_once(':'));
-    all.filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+fn values<'a>(headers: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a str> {
+    let named = headers.iter().filter(move |it| it.name.eq_ignore_ascii_case(name));
+    named.filter_map(|it| str::from_utf8(it.value).ok())
 }
 
 #[cfg(test)]
@@ -71,11 +80,12 @@ mod tests {
     #[test]
     fn paths_are_served_with_and_without_the_hubs_prefix() {
         let [own, other] = [1, 2].map(|seed| Hub::path(&id(seed)));
-        let bearer = format!("{OFFER}\r\nAuthorization: Bearer abc");
+        let bearer = format!("{OFFER}\r\nAuthorization: Bearer abc\r\n{BINDING_HEADER}: def ");
+        let relay = |token, binding| Route::Relay { token, binding };
         for (target, headers, expected) in [
-            ("/relay".to_owned(), OFFER, Route::Relay { token: "" }),
-            (format!("{own}relay"), &bearer, Route::Relay { token: "abc" }),
-            (format!("{own}relay?a=b&token=abc"), OFFER, Route::Relay { token: "abc" }),
+            ("/relay".to_owned(), OFFER, relay("", "")),
+            (format!("{own}relay"), &bearer, relay("abc", "def")),
+            (format!("{own}relay?a=b&token=abc"), OFFER, relay("abc", "")),
             ("/relay".to_owned(), "Sec-WebSocket-Protocol: iroh-relay-v1", Route::Unsupported),
             ("/ping".to_owned(), "", Route::Probe),
             (format!("{own}ping"), "", Route::Probe),
@@ -83,17 +93,19 @@ mod tests {
             (format!("{other}relay"), OFFER, Route::NotFound),
             (other, "", Route::NotFound),
             ("/".to_owned(), "", Route::NotFound),
+            ("/ping".to_owned(), "no colon", Route::NotFound),
         ] {
             let head = format!("GET {target} HTTP/1.1\r\n{headers}\r\n\r\n");
-            assert_eq!(route(&head, &id(1)), expected, "{head}");
+            assert_eq!(route(head.as_bytes(), &id(1)), expected, "{head}");
         }
     }
 
     proptest::proptest! {
         #[test]
-        fn token_is_part_of_any_request(head in "(GET )?/(hub/|relay|ping|\\?|token=|\\PC| |\r\n|:){0,12}") {
-            if let Route::Relay { token } = route(&format!("{head}\r\n{OFFER}"), &id(1)) {
-                assert!(format!("{head}\r\n{OFFER}").contains(token));
+        fn token_is_part_of_any_request(rest in "(\\?|&|token=|\\PC| |\r\n|:){0,12}") {
+            let head = format!("GET /relay{rest} HTTP/1.1\r\n{OFFER}\r\n\r\n");
+            if let Route::Relay { token, .. } = route(head.as_bytes(), &id(1)) {
+                assert!(head.contains(token));
             }
         }
     }

@@ -13,6 +13,7 @@ use std::{
 use data_encoding::{BASE64, HEXLOWER};
 use futures::{SinkExt, StreamExt};
 use http::{HeaderValue, header::SEC_WEBSOCKET_PROTOCOL};
+use httparse::{EMPTY_HEADER, Header, Status};
 use id_proto::hub::ALL_HUBS_HOST;
 use iroh::endpoint::Builder;
 use tokio::{
@@ -34,6 +35,8 @@ const USER: &str = "id";
 const MAX_CONNECTIONS: usize = 64;
 /// Maximum length of a request's head. Origin: iroh's requests are shorter than 300 bytes.
 const MAX_REQUEST_LEN: usize = 2048;
+/// Maximum number of a request's headers. Origin: iroh's requests have fewer than ten.
+const MAX_HEADERS: usize = 64;
 /// Timeout for reading a request's head, and for connecting to its target. Origin: this equals
 /// iroh's timeout for a relay connection.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,7 +61,8 @@ enum Request<'a> {
     /// A plain HTTP request, such as the probe of another relay.
     Get {
         host: &'a str,
-        path: &'a str,
+        /// The head to send to `host`.
+        head: Vec<u8>,
     },
 }
 
@@ -124,8 +128,7 @@ async fn respond(
     stream.set_nodelay(true)?;
     let head =
         timeout(REQUEST_TIMEOUT, read_head(&mut stream)).await.map_err(io::Error::from)??;
-    let head = str::from_utf8(&head).unwrap_or_default();
-    match parse(head, expected) {
+    match parse(&head, expected) {
         Some(Request::Relay) => {
             stream.write_all(OK).await?;
             if let Some(mux) = mux.upgrade() {
@@ -138,11 +141,11 @@ async fn respond(
             stream.write_all(OK).await?;
             copy_bidirectional(&mut stream, &mut other).await?;
         }
-        Some(Request::Get { host, path }) => {
+        Some(Request::Get { host, head }) => {
             let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
             let mut other =
                 connect(&format!("{host}{}", if has_port { "" } else { ":80" })).await?;
-            other.write_all(forwarded(head, path).as_bytes()).await?;
+            other.write_all(&head).await?;
             // A further request on this connection would carry the password, so none is passed on.
             copy(&mut other, &mut stream).await?;
         }
@@ -158,13 +161,16 @@ async fn connect(target: &str) -> io::Result<TcpStream> {
 }
 
 /// Rewrites the head of a `GET` request for the origin server, and removes the proxy's password.
-fn forwarded(head: &str, path: &str) -> String {
-    let is_for_origin = |line: &&str| {
-        let name = line.split(':').next().unwrap_or_default().to_ascii_lowercase();
-        !(name.is_empty() || name == "connection" || name.starts_with("proxy-"))
-    };
-    let headers = head.lines().skip(1).filter(is_for_origin).flat_map(|line| [line, "\r\n"]);
-    format!("GET /{path} HTTP/1.1\r\n{}Connection: close\r\n\r\n", headers.collect::<String>())
+fn forwarded(path: &str, headers: &[Header<'_>]) -> Vec<u8> {
+    let mut head = format!("GET /{path} HTTP/1.1\r\n").into_bytes();
+    for Header { name, value } in headers {
+        let name = name.to_ascii_lowercase();
+        if name != "connection" && !name.starts_with("proxy-") {
+            head.extend([name.as_bytes(), b": ", value, b"\r\n"].concat());
+        }
+    }
+    head.extend(b"Connection: close\r\n\r\n");
+    head
 }
 
 async fn read_head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
@@ -180,19 +186,24 @@ async fn read_head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 
 /// Parses a request's head. Returns `None` if the request is unsupported or its credentials are
 /// wrong. `expected` is the hash of the credentials, because hashes compare in constant time.
-fn parse(head: &str, expected: blake3::Hash) -> Option<Request<'_>> {
-    let mut headers = head.lines().skip(1).filter_map(|line| line.split_once(':'));
-    let (_, credentials) = headers.find(|it| it.0.eq_ignore_ascii_case("proxy-authorization"))?;
-    let mut words = head.split(' ');
-    match (words.next()?, words.next()?) {
-        _ if blake3::hash(credentials.trim().as_bytes()) != expected => None,
+fn parse(head: &[u8], expected: blake3::Hash) -> Option<Request<'_>> {
+    let mut headers = [EMPTY_HEADER; MAX_HEADERS];
+    let mut request = httparse::Request::new(&mut headers);
+    request.parse(head).ok().filter(Status::is_complete)?;
+    let credentials =
+        request.headers.iter().find(|it| it.name.eq_ignore_ascii_case("proxy-authorization"))?;
+    match (request.method?, request.path?) {
+        _ if blake3::hash(credentials.value) != expected => None,
         ("CONNECT", target) if target.strip_suffix(":80") == Some(ALL_HUBS_HOST) => {
             Some(Request::Relay)
         }
         ("CONNECT", target) => Some(Request::Tunnel(target)),
         ("GET", url) => {
             let (host, path) = url.strip_prefix("http://")?.split_once('/')?;
-            Some(if host == ALL_HUBS_HOST { Request::Probe } else { Request::Get { host, path } })
+            if host == ALL_HUBS_HOST {
+                return Some(Request::Probe);
+            }
+            Some(Request::Get { host, head: forwarded(path, request.headers) })
         }
         _ => None,
     }
@@ -232,8 +243,10 @@ mod tests {
 
     #[test]
     fn forwarded_request_lacks_the_password() {
-        let head = "GET http://a/b HTTP/1.1\r\nhost: a\r\nProxy-Authorization: Basic c\r\n\r\n";
-        assert_eq!(forwarded(head, "b"), "GET /b HTTP/1.1\r\nhost: a\r\nConnection: close\r\n\r\n");
+        let head = b"GET http://a/b HTTP/1.1\r\nhost: a\r\nProxy-Authorization: Basic c\r\n\r\n";
+        let expected = "GET /b HTTP/1.1\r\nhost: a\r\nConnection: close\r\n\r\n".into();
+        let parsed = parse(head, blake3::hash(b"Basic c"));
+        assert_eq!(parsed, Some(Request::Get { host: "a", head: expected }));
     }
 
     #[test]
@@ -244,13 +257,16 @@ mod tests {
             ("CONNECT relay.example:443", Some(Request::Tunnel("relay.example:443"))),
             (
                 "GET http://hubs.invalid.example/a",
-                Some(Request::Get { host: "hubs.invalid.example", path: "a" }),
+                Some(Request::Get {
+                    host: "hubs.invalid.example",
+                    head: "GET /a HTTP/1.1\r\nConnection: close\r\n\r\n".into(),
+                }),
             ),
             ("PUT http://hubs.invalid/ping", None),
         ] {
             let [right, wrong, absent] =
                 ["Proxy-Authorization: Basic a", "proxy-authorization: Basic b", "Host: a"]
-                    .map(|header| format!("{line} HTTP/1.1\r\n{header}\r\n\r\n"));
+                    .map(|header| format!("{line} HTTP/1.1\r\n{header}\r\n\r\n").into_bytes());
             let hash = blake3::hash(b"Basic a");
             assert_eq!(parse(&right, hash), expected);
             assert_eq!((parse(&wrong, hash), parse(&absent, hash)), (None, None));
