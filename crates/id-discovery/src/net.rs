@@ -10,6 +10,7 @@ pub(crate) mod clock;
 pub(crate) mod closer;
 pub(crate) mod context;
 pub(crate) mod hosts;
+pub(crate) mod http;
 pub(crate) mod hubs;
 pub(crate) mod interfaces;
 pub(crate) mod joins;

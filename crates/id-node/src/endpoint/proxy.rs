@@ -7,17 +7,16 @@ use std::{env, net::IpAddr, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use futures::{FutureExt, future::select_ok};
-use hyper::header::HeaderValue;
+use hyper::{
+    Request, StatusCode,
+    header::{HOST, HeaderValue, PROXY_AUTHORIZATION},
+};
 use hyper_util::client::proxy::matcher::Matcher;
-use id_discovery::daemon::lookup_host;
+use id_discovery::daemon::{fetch_head, lookup_host};
 use id_proto::iroh_base::RelayUrl;
 use iroh::tls::CaTlsConfig;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    time::timeout,
-};
+use tokio::{net::TcpStream, time::timeout};
 use tracing::{info, warn};
 use url::Url;
 
@@ -103,19 +102,17 @@ impl Proxy {
 
     /// Opens a tunnel to a relay. A proxy behind TLS only has to accept the connection.
     async fn probe(&self, relay: &RelayUrl) -> Result<()> {
-        let mut stream = TcpStream::connect(&*lookup_host(&authority(&self.url)).await?).await?;
+        let stream = TcpStream::connect(&*lookup_host(&authority(&self.url)).await?).await?;
         if self.url.scheme() == "https" {
             return Ok(());
         }
         let target = authority(relay);
-        let mut head = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n");
+        let mut request = Request::connect(&target).header(HOST, &target);
         if let Some(authorization) = &self.authorization {
-            head += &format!("Proxy-Authorization: {}\r\n", authorization.to_str()?);
+            request = request.header(PROXY_AUTHORIZATION, authorization);
         }
-        stream.write_all(format!("{head}\r\n").as_bytes()).await?;
-        let mut status = [0; "HTTP/1.1 200".len()];
-        stream.read_exact(&mut status).await?;
-        ensure!(status.ends_with(b" 200"), "{}", status.escape_ascii());
+        let status = fetch_head(stream, request.body(String::new())?).await?.status;
+        ensure!(status == StatusCode::OK, "HTTP status {status}");
         Ok(())
     }
 }

@@ -6,18 +6,18 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use hyper::{Request, header::HOST};
 use id_client::AddressPolicy;
 use id_proto::{hub::Hub, iroh_base::PublicKey};
 use iroh::Endpoint;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::{sleep, timeout},
 };
 
 use crate::{
     core::hubs::{Fault, HubState, Known},
-    net::plain_quic::responds_at,
+    net::{http::fetch_head, plain_quic::responds_at},
 };
 
 /// Timeout of the UDP handshake that proves a hub's key, and of an HTTP request to its relay.
@@ -28,9 +28,13 @@ pub(super) const CHECK_TIMEOUT: Duration = Duration::from_millis(2500);
 /// round trips.
 const HEAD_START: Duration = Duration::from_millis(400);
 /// The headers of an upgrade to iroh's relay protocol. The key has no function in a check.
-const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
-                       Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
-                       Sec-WebSocket-Protocol: iroh-relay-v2\r\n";
+const UPGRADE: &[(&str, &str)] = &[
+    ("connection", "Upgrade"),
+    ("upgrade", "websocket"),
+    ("sec-websocket-version", "13"),
+    ("sec-websocket-key", "AAAAAAAAAAAAAAAAAAAAAA=="),
+    ("sec-websocket-protocol", "iroh-relay-v2"),
+];
 
 /// Returns the hub's id and its new state. `met_at` is the address of the node's last handshake with it.
 pub(super) async fn check(
@@ -109,10 +113,10 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
 
 /// Checks that the server at `addr` is the hub `id`, and that it accepts a WebSocket.
 async fn request(id: PublicKey, addr: SocketAddr) -> Result<(), Fault> {
-    // Two requests are needed, because hubs of 0.1.3 accept the upgrade only at `/relay`, where the
-    // response does not depend on the hub's id.
+    // Two requests are needed, because members upgrade at `/relay`, where the response does not
+    // depend on the hub's id.
     let path = Hub::path(&id);
-    match tokio::join!(status(addr, &path, ""), status(addr, "/relay", UPGRADE)) {
+    match tokio::join!(status(addr, &path, &[]), status(addr, "/relay", UPGRADE)) {
         (Some(200), Some(101)) => Ok(()),
         (Some(200), Some(_)) => Err(Fault::NoWebSocket),
         (Some(200) | None, _) => Err(Fault::PortClosed),
@@ -121,16 +125,19 @@ async fn request(id: PublicKey, addr: SocketAddr) -> Result<(), Fault> {
 }
 
 /// Returns the status code of a request, 0 if the response is not HTTP, or `None` if there is none.
-async fn status(addr: SocketAddr, path: &str, headers: &str) -> Option<u16> {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\n{headers}\r\n");
+async fn status(addr: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Option<u16> {
+    let mut request = Request::get(path).header(HOST, addr.to_string());
+    for (name, value) in headers {
+        request = request.header(*name, *value);
+    }
     let exchange = async {
-        let (mut stream, mut line) = (TcpStream::connect(addr).await.ok()?, [0; 12]);
-        stream.write_all(request.as_bytes()).await.ok()?;
-        stream.read_exact(&mut line).await.ok().map(|_| line)
+        let stream = TcpStream::connect(addr).await.ok()?;
+        match fetch_head(stream, request.body(String::new()).ok()?).await {
+            Ok(head) => Some(head.status.as_u16()),
+            Err(error) => error.is_parse().then_some(0),
+        }
     };
-    let line = timeout(CHECK_TIMEOUT, exchange).await.ok()??;
-    let code = line.strip_prefix(b"HTTP/1.1 ").and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-    Some(code.unwrap_or(0))
+    timeout(CHECK_TIMEOUT, exchange).await.ok()?
 }
 
 /// Returns the address at which this machine reaches a bound socket.
@@ -144,7 +151,10 @@ fn local(bound: &SocketAddr) -> SocketAddr {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpListener,
+    };
 
     use super::*;
     use crate::testing::id;
@@ -160,7 +170,9 @@ mod tests {
                     head.push(stream.read_u8().await.unwrap());
                 }
                 let line = if head.starts_with(b"GET /relay ") { to_upgrade } else { to_id };
-                stream.write_all(line.as_bytes()).await.unwrap();
+                if !line.is_empty() {
+                    stream.write_all(format!("{line}\r\n\r\n").as_bytes()).await.unwrap();
+                }
             }
         };
         tokio::join!(request(id(1), addr), serve).0

@@ -149,7 +149,11 @@ impl Join {
                 transition = Transition::Enter;
             }
             sponsor = self.redeem(&dir)?;
-            self.target.inherited.take_if(|relay| relay::is_of_hub(relay, &dir.load_peers()));
+            if let Some(relay) = &self.target.inherited
+                && block_on(relay::is_of_hub(relay, &dir.load_peers()))?
+            {
+                self.target.inherited = None;
+            }
         }
         if transition == Transition::Stay && !may_have_used(before, &self.invitation) {
             let is_ephemeral = before.member().is_none_or(|it| it.expires.is_some());
@@ -264,15 +268,20 @@ fn with_advice(error: EnrolError) -> anyhow::Error {
 
 /// Runs `work` on an endpoint whose port is free again afterwards.
 fn with_endpoint<T>(options: EndpointOptions, work: impl AsyncFnOnce(&Endpoint) -> T) -> Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.context("can't start the runtime")?;
-    let result = runtime.block_on(Box::pin(async {
+    block_on(async {
         let endpoint = endpoint::bind(options).await.context("can't bind the endpoint")?;
         let value = work(&endpoint).await;
         let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
         Ok(value)
-    }));
+    })?
+}
+
+/// Runs `work` on a runtime of its own.
+fn block_on<T>(work: impl Future<Output = T>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("can't start the runtime")?;
+    let value = runtime.block_on(Box::pin(work));
     // A system DNS lookup cannot be cancelled.
     runtime.shutdown_timeout(CLOSE_TIMEOUT);
-    result
+    Ok(value)
 }

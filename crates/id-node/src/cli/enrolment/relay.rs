@@ -1,16 +1,16 @@
 //! Recognises a hub among the relays that an invitation passes on.
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-    time::Duration,
-};
+use std::time::Duration;
 
+use futures::{StreamExt, stream};
+use hyper::{Request, StatusCode, header::HOST};
+use id_discovery::daemon::fetch_head;
 use id_proto::{
     SignedAnnouncement,
     hub::{self, Hub, MAX_HUBS},
     iroh_base::{PublicKey, RelayUrl},
 };
+use tokio::{net::TcpStream, time::timeout};
 
 use crate::endpoint::Relay;
 
@@ -19,23 +19,28 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns whether all URLs of `relay` lead to hubs among `peers`.
 ///
-/// A member of a release before 0.1.3 uses a hub by `--relay http://HUB:PORT`. A newcomer that saved
-/// that setting would use no other hub, and its `id-cli` none at all.
-pub(super) fn is_of_hub(relay: &Relay, peers: &[SignedAnnouncement]) -> bool {
+/// The inviter may name a hub by `--relay http://HUB:PORT`. A newcomer that saved that setting would
+/// use no other hub, and its `id-cli` none at all.
+pub(super) async fn is_of_hub(relay: &Relay, peers: &[SignedAnnouncement]) -> bool {
+    let Relay::Custom(urls) = relay else { return false };
     let hubs = peers.iter().filter(|it| it.tag(hub::TAG).is_some()).take(2 * MAX_HUBS);
-    let is_hub = |url: &RelayUrl| {
-        url.scheme() == "http" && hubs.clone().any(|it| is_served_by(url, &it.node_id).is_some())
+    let is_hub = async |url: &RelayUrl| {
+        let serves = async |it: &SignedAnnouncement| {
+            status_at(url, &it.node_id).await == Some(StatusCode::OK)
+        };
+        url.scheme() == "http" && stream::iter(hubs.clone()).any(serves).await
     };
-    matches!(relay, Relay::Custom(urls) if urls.iter().all(is_hub))
+    stream::iter(urls).all(is_hub).await
 }
 
-fn is_served_by(url: &RelayUrl, hub: &PublicKey) -> Option<()> {
-    let addrs = url.socket_addrs(|| None).ok()?;
-    let mut stream = addrs.iter().find_map(|it| TcpStream::connect_timeout(it, TIMEOUT).ok())?;
-    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-    let request = format!("GET {} HTTP/1.1\r\nHost: {}\r\n\r\n", Hub::path(hub), url.host_str()?);
-    stream.write_all(request.as_bytes()).ok()?;
-    let mut status = [0; 12];
-    stream.read_exact(&mut status).ok()?;
-    (&status == b"HTTP/1.1 200").then_some(())
+/// Requests the path of `hub` from the first address of `url` that accepts a connection.
+async fn status_at(url: &RelayUrl, hub: &PublicKey) -> Option<StatusCode> {
+    let request = Request::get(Hub::path(hub)).header(HOST, url.host_str()?);
+    for addr in url.socket_addrs(|| None).ok()? {
+        if let Ok(Ok(stream)) = timeout(TIMEOUT, TcpStream::connect(addr)).await {
+            let head = timeout(TIMEOUT, fetch_head(stream, request.body(String::new()).ok()?));
+            return Some(head.await.ok()?.ok()?.status);
+        }
+    }
+    None
 }

@@ -9,12 +9,12 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use hyper::{Request, header::HOST};
 use id_client::{AddressPolicy, Client};
-use id_discovery::daemon::Responder;
+use id_discovery::daemon::{Responder, fetch_head};
 use id_proto::iroh_base::{PublicKey, TransportAddr};
 use iroh::Endpoint;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::{Instant, timeout, timeout_at},
 };
@@ -33,8 +33,6 @@ const TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long better candidates are awaited after one has succeeded. Origin: RFC 8305's connection
 /// attempt delay.
 const PREFERENCE_DELAY: Duration = Duration::from_millis(250);
-/// Maximum length of a response head. Origin: ours has about 500 bytes.
-const MAX_HEAD_LEN: u64 = 8 * 1024;
 
 /// A snapshot of the node's state for one round of checks.
 #[derive(Debug)]
@@ -153,21 +151,10 @@ impl Search {
 
 /// Returns the id of the node that serves HTTP at `addr`.
 async fn node_at(addr: SocketAddr) -> Option<PublicKey> {
-    let response = request(addr, "HEAD", "/livez", MAX_HEAD_LEN).await?;
-    let mut headers = response.lines().skip(1).map_while(|line| line.split_once(':'));
-    headers.find(|(name, _)| name.eq_ignore_ascii_case(ID_HEADER))?.1.trim().parse().ok()
-}
-
-/// Returns at most `max_len` bytes of the response, which HTTP/1.0 keeps from being chunked.
-async fn request(addr: SocketAddr, method: &str, path: &str, max_len: u64) -> Option<String> {
-    let exchange = async {
-        let mut stream = TcpStream::connect(addr).await?;
-        let head = format!("{method} {path} HTTP/1.0\r\nHost: {addr}\r\n\r\n");
-        stream.write_all(head.as_bytes()).await?;
-        let mut response = String::new();
-        stream.take(max_len).read_to_string(&mut response).await.map(|_| response)
-    };
-    timeout(TIMEOUT, exchange).await.ok()?.ok()
+    let request =
+        Request::head("/livez").header(HOST, addr.to_string()).body(String::new()).ok()?;
+    let exchange = async { fetch_head(TcpStream::connect(addr).await.ok()?, request).await.ok() };
+    timeout(TIMEOUT, exchange).await.ok()??.headers.get(ID_HEADER)?.to_str().ok()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -177,7 +164,7 @@ mod tests {
         iroh_base::{EndpointAddr, SecretKey},
     };
     use tokio::{
-        io::{AsyncBufReadExt, BufReader},
+        io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
         net::TcpListener,
     };
     use tokio_util::task::AbortOnDropHandle;

@@ -1,28 +1,17 @@
 //! The request of an HTTP check. It follows no redirect and, like Kubernetes' probe, reads the start
 //! of the body and accepts any certificate.
 
-use std::{
-    future::poll_fn,
-    io,
-    pin::{Pin, pin},
-    sync::Arc,
-    task::{Context, Poll, Waker, ready},
-};
+use std::{future::poll_fn, pin::Pin, sync::Arc};
 
 use anyhow::{Result, ensure};
-use futures::future::{self, select};
 use hyper::{
-    Request,
+    Request, Response,
     body::{Body, Incoming},
-    client::conn::http1,
     header,
     http::uri::{Authority, PathAndQuery},
 };
-use hyper_util::rt::TokioIo;
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
-};
+use id_discovery::daemon::fetch;
+use tokio::net::TcpStream;
 use tokio_rustls::{
     TlsConnector,
     client::TlsStream,
@@ -36,6 +25,8 @@ use tokio_util::either::Either;
 
 use crate::services::{backend::Host, spec::Spec};
 
+/// Maximum length of a response head. Origin: hyper's default; a backend may send large cookies.
+const MAX_HEAD_LEN: usize = 408 << 10;
 /// The most that is read of a body. Origin: Kubernetes' probe.
 const MAX_BODY_LEN: usize = 10 << 10;
 
@@ -54,10 +45,8 @@ pub(super) async fn get(socket: TcpStream, path: &PathAndQuery, spec: &Spec) -> 
         true => Either::Left(Box::new(start_tls(socket, &host).await?)),
         false => Either::Right(socket),
     };
-    let stream = Lenient { stream, has_written: false, reader: None };
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let exchange = async {
-        let (head, body) = sender.send_request(request).await?.into_parts();
+    let judge = async |response: Response<Incoming>| {
+        let (head, body) = response.into_parts();
         let (status, read) = (head.status, skip(body).await);
         let is_expected = match &spec.http.statuses[..] {
             [] => status.is_success(),
@@ -66,10 +55,7 @@ pub(super) async fn get(socket: TcpStream, path: &PathAndQuery, spec: &Spec) -> 
         ensure!(is_expected, "HTTP status {status}");
         read
     };
-    match select(pin!(exchange), connection).await {
-        future::Either::Left((result, _)) => result,
-        future::Either::Right((_, exchange)) => exchange.await,
-    }
+    fetch(stream, request, MAX_HEAD_LEN, judge).await?
 }
 
 async fn skip(mut body: Incoming) -> Result<()> {
@@ -133,54 +119,10 @@ impl ServerCertVerifier for AnyCertificate {
     }
 }
 
-/// A stream for minimal servers, which may respond before the request, and close abruptly.
-struct Lenient<S> {
-    stream: S,
-    has_written: bool,
-    /// The read that waits for the first write.
-    reader: Option<Waker>,
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for Lenient<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        use io::ErrorKind::{ConnectionReset, UnexpectedEof};
-        if !self.has_written {
-            self.reader = Some(cx.waker().clone());
-            return Poll::Pending;
-        }
-        match ready!(Pin::new(&mut self.stream).poll_read(cx, buffer)) {
-            Err(error) if matches!(error.kind(), ConnectionReset | UnexpectedEof) => Ok(()).into(),
-            result => result.into(),
-        }
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for Lenient<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.has_written = true;
-        self.reader.take().into_iter().for_each(Waker::wake);
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
     use futures::FutureExt;
     use rustls::{
         ServerConfig,
