@@ -57,9 +57,6 @@ pub enum ProbeError {
     /// The node has not proved the secret.
     #[error("node {} has another topic or secret", .0.fmt_short())]
     OtherNetwork(PublicKey),
-    /// The node's release does not support the authentication request.
-    #[error("node {} is too old to prove the secret: upgrade it, or use ID@HOST:PORT", .0.fmt_short())]
-    TooOld(PublicKey),
     /// The request has failed.
     #[error("authentication of node {} failed: {}", .0.fmt_short(), .1.as_str())]
     Failed(PublicKey, FailKind),
@@ -70,7 +67,6 @@ impl ProbeError {
     pub fn of_authentication(id: PublicKey, kind: FailKind) -> Self {
         match kind {
             FailKind::NotMember => Self::OtherNetwork(id),
-            FailKind::Unsupported => Self::TooOld(id),
             kind => Self::Failed(id, kind),
         }
     }
@@ -81,7 +77,6 @@ impl ProbeError {
             Self::Local(_) => FailKind::NoAddress,
             Self::Refused | Self::Denied(_) => FailKind::Refused,
             Self::OtherNetwork(_) => FailKind::NotMember,
-            Self::TooOld(_) => FailKind::Unsupported,
             Self::Failed(_, kind) => *kind,
         }
     }

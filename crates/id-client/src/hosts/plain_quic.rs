@@ -1,6 +1,5 @@
-//! QUIC connections to a node from a temporary socket. They can do three things that an iroh
-//! endpoint cannot: dial a node whose key is unknown, dial exactly one address, and authenticate
-//! with a key other than the endpoint's own.
+//! QUIC handshakes with a node from a temporary socket. They can do two things that an iroh
+//! endpoint cannot: dial a node whose key is unknown, and dial exactly one address.
 
 use std::{
     net::SocketAddr,
@@ -27,8 +26,8 @@ use crate::crypto_provider;
 
 /// The bytes before the seed in the PKCS #8 form of an Ed25519 key. Origin: RFC 8410, 10.3.
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-/// Maximum number of unread bytes per connection. Origin: a guess. All responses on these
-/// connections are short.
+/// Maximum number of unread bytes per connection. Origin: a guess. No stream on these
+/// connections is read.
 const RECEIVE_WINDOW: u32 = 64 * 1024;
 
 /// The additional ALPN that marks a handshake which only reads the server's key. A busy node
@@ -40,7 +39,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 /// Returns whether `peer` completes a handshake at exactly this address, without hole punching. The
 /// caller sets the timeout.
 pub async fn responds_at(endpoint: &Endpoint, peer: PublicKey, addr: SocketAddr) -> bool {
-    let start = |it: PlainQuic| it.connect(&SecretKey::generate(), peer);
+    let start = |it: PlainQuic| it.connect(peer);
     match PlainQuic::bind(endpoint, addr).and_then(start) {
         Ok(connecting) => connecting.await.is_ok(),
         Err(_) => false,
@@ -49,14 +48,14 @@ pub async fn responds_at(endpoint: &Endpoint, peer: PublicKey, addr: SocketAddr)
 
 /// A socket for connections to one address. It closes when its last connection does.
 #[derive(Debug)]
-pub struct PlainQuic {
+pub(super) struct PlainQuic {
     socket: noq::Endpoint,
     server: SocketAddr,
 }
 
 impl PlainQuic {
     /// Binds a socket on the IP address of `endpoint`.
-    pub fn bind(endpoint: &Endpoint, server: SocketAddr) -> Result<Self, Error> {
+    pub(super) fn bind(endpoint: &Endpoint, server: SocketAddr) -> Result<Self, Error> {
         let local =
             endpoint.bound_sockets().into_iter().find(|it| it.is_ipv4() == server.is_ipv4());
         let mut local = local.ok_or("no socket of this IP version")?;
@@ -65,19 +64,20 @@ impl PlainQuic {
     }
 
     /// Returns the key that the server claims, and aborts the handshake.
-    pub async fn server_key(&self) -> Result<Option<PublicKey>, Error> {
+    pub(super) async fn server_key(&self) -> Result<Option<PublicKey>, Error> {
         let verifier = Arc::new(Verifier::default());
         // The error is dropped, because it may contain text from the server.
-        let _ = self.start(&SecretKey::generate(), verifier.clone())?.await;
+        let _ = self.start(verifier.clone())?.await;
         Ok(verifier.presented.get().copied())
     }
 
-    /// Connects to the RPC service of `peer`, and authenticates with `key`.
-    pub fn connect(&self, key: &SecretKey, peer: PublicKey) -> Result<noq::Connecting, Error> {
-        self.start(key, Arc::new(Verifier { expected: Some(peer), ..Verifier::default() }))
+    fn connect(&self, peer: PublicKey) -> Result<noq::Connecting, Error> {
+        self.start(Arc::new(Verifier { expected: Some(peer), ..Verifier::default() }))
     }
 
-    fn start(&self, key: &SecretKey, verifier: Arc<Verifier>) -> Result<noq::Connecting, Error> {
+    /// Starts a handshake under a new key.
+    fn start(&self, verifier: Arc<Verifier>) -> Result<noq::Connecting, Error> {
+        let key = SecretKey::generate();
         let provider = crypto_provider();
         let hint = verifier.expected.is_none().then(|| KEY_ALPN.to_vec());
         let pkcs8 = PrivateKeyDer::Pkcs8([PKCS8_PREFIX, &key.to_bytes()].concat().into());

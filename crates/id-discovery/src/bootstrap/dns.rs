@@ -202,7 +202,7 @@ impl Driver {
 
     fn on_probe(&mut self, addr: SocketAddr, result: Result<PublicKey, ProbeError>) {
         // While a secret is rotated, seeds are expected to be in only one of the networks.
-        if let Err(error @ (ProbeError::OtherNetwork(_) | ProbeError::TooOld(_))) = &result
+        if let Err(error @ ProbeError::OtherNetwork(_)) = &result
             && !(self.has_other_networks)()
         {
             self.warn_once(format!("cannot join through {addr}: {error}"));

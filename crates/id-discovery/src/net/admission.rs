@@ -5,23 +5,21 @@
 //! - The topic id, and a table entry by this node's own dial or by an import, need that proof too,
 //!   unless the peer has the topic id already: [`Context::admit`].
 //!
-//! A peer is not trusted merely because mDNS, DNS or an administrator's import names it, or because
-//! it presents the network's tag, which is public.
-
-mod challenge;
+//! A peer is not trusted merely because the configuration, mDNS, DNS or an import names it, or
+//! because it presents the network's tag, which is public.
 
 use std::{collections::BTreeSet, mem, time::Duration};
 
 use id_client::{Client, FailKind};
 use id_proto::{
-    Network, Seed,
+    Network,
     iroh_base::{EndpointAddr, PublicKey},
 };
 use iroh::Endpoint;
-use tokio::{sync::watch, time::timeout};
+use tokio::sync::watch;
 use tracing::debug;
 
-use super::{Context, address_book::socket_of};
+use super::Context;
 
 /// Timeout of a proof. Origin: it equals the timeout of a request.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,9 +36,6 @@ pub(crate) struct Evidence(watch::Sender<Peers>);
 struct Peers {
     proven: Recent,
     in_topic: Recent,
-    /// The ids that the operator has configured.
-    bootstrap: BTreeSet<PublicKey>,
-    seeds: BTreeSet<PublicKey>,
     /// Whether the secret was removed. The node stays in its network for a few more seconds.
     is_retired: bool,
 }
@@ -57,14 +52,6 @@ impl Evidence {
         if network.is_private() {
             self.0.send_if_modified(|peers| peers.in_topic.insert(peer));
         }
-    }
-
-    pub(crate) fn set_bootstrap(&self, ids: impl Iterator<Item = PublicKey>) {
-        self.0.send_modify(|peers| peers.bootstrap = ids.collect());
-    }
-
-    pub(crate) fn set_seeds(&self, seeds: &[Seed]) {
-        self.0.send_modify(|peers| peers.seeds = seeds.iter().filter_map(|it| it.id).collect());
     }
 
     pub(crate) fn set_retired(&self, is_retired: bool) {
@@ -129,24 +116,11 @@ impl Context {
         if self.has_evidence(&peer) {
             return Ok(());
         }
-        match self.prove(peer).await {
-            // A peer of an earlier release cannot prove the secret if it is behind a relay or has
-            // an allow list. It is admitted if the operator has configured its id.
-            Err(FailKind::Unsupported) if self.is_configured(&peer) => Ok(()),
-            result => result,
-        }
-    }
-
-    fn is_configured(&self, peer: &PublicKey) -> bool {
-        let peers = self.evidence.0.borrow();
-        peers.bootstrap.contains(peer) || peers.seeds.contains(peer)
+        self.prove(peer).await
     }
 }
 
-/// Verifies that `peer` holds the secret of `network`, whichever release it runs.
-///
-/// Fails with [`FailKind::Unsupported`] only for a peer that has no `Authenticate`, announces the
-/// network's tag, and cannot be reached for the [`challenge`].
+/// Verifies that `peer` holds the secret of `network`.
 pub(crate) async fn request_proof(
     endpoint: &Endpoint,
     network: &Network,
@@ -154,18 +128,7 @@ pub(crate) async fn request_proof(
     limit: Duration,
 ) -> Result<(), FailKind> {
     let client = Client::new(endpoint.clone()).with_network(network.clone()).with_timeout(limit);
-    match client.authenticate(peer.clone()).await.map_err(|error| error.kind) {
-        Err(FailKind::Unsupported) if network.is_private() => {}
-        result => return result,
-    }
-    let challenged = async {
-        let session = client.connect(peer).await.map_err(|_| FailKind::Lost)?;
-        let about = session.whoami().await.map_err(|_| FailKind::Protocol)?.about;
-        about.filter(|it| it.network_tag == network.tag()).ok_or(FailKind::NotMember)?;
-        let addr = session.paths().iter().find_map(socket_of).ok_or(FailKind::Unsupported)?;
-        challenge::run(endpoint, network, session.remote_id(), addr).await
-    };
-    timeout(challenge::TIMEOUT, Box::pin(challenged)).await.unwrap_or(Err(FailKind::Timeout))
+    client.authenticate(peer).await.map_err(|error| error.kind)
 }
 
 /// A bounded set of the most recently inserted peers. It retains at least the last [`MIN_KEPT`],

@@ -48,9 +48,6 @@ impl Actor {
     /// up.
     pub(super) fn set_bootstrap(&mut self, peers: &[EndpointAddr]) {
         self.configured = by_id(peers);
-        for topic in &self.topics {
-            topic.context.evidence.set_bootstrap(self.configured.keys().copied());
-        }
         let policy = address_policy(&self.context.network, peers);
         self.context.policy.send_replace(policy.open(&self.own_relays()));
         self.open_policy(&self.context.endpoint.addr());

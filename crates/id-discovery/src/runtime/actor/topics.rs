@@ -170,8 +170,6 @@ impl Actor {
         let (network, evidence) = (plan.network.clone(), Evidence::default());
         let mut sources = self.bootstrap.clone();
         sources.hosts.seeds.clone_from(&self.seeds.borrow());
-        evidence.set_bootstrap(self.configured.keys().copied());
-        evidence.set_seeds(&sources.hosts.seeds);
         let access = self.host.networks.access().beside((*plan.access).clone());
         let context =
             Context { network: network.clone(), access, evidence, ..self.context.clone() };
@@ -215,7 +213,6 @@ impl Actor {
 
     pub(super) fn set_seeds(&self, seeds: &[Seed]) {
         for topic in &self.topics {
-            topic.context.evidence.set_seeds(seeds);
             topic.channels.set_seeds(seeds.to_vec());
         }
     }
