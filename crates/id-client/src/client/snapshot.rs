@@ -1,7 +1,7 @@
 //! A node's whole answer: its table, and on request its standing and the states of its peers.
 //!
-//! `Snapshot` returns all of that in one response. Nodes before protocol version 14 need several
-//! requests, which this module combines into the same stream.
+//! `Snapshot` returns all of that in one response. A minimal server offers only `ListPeers`, whose
+//! response this module turns into the same stream.
 
 use std::{future::ready, sync::Arc};
 
@@ -11,14 +11,14 @@ use futures::{
 };
 use id_proto::{
     DecodeError, MembershipProof, PeersPage, RpcRequest, SignedAnnouncement, SnapshotItem,
-    SnapshotRequest, StatedPeer, StatusReport, version::ProtocolVersion,
+    SnapshotRequest, StatedPeer, StatusReport,
 };
 use iroh::{EndpointAddr, endpoint::RecvStream};
 
 use super::{
     Client, MAX_ENTRIES, Session,
     dial::Sent,
-    listing, merged_tables,
+    merged_tables,
     response::{Pages, ResponseReader},
     states::{self, MAX_STATES},
 };
@@ -69,7 +69,7 @@ pub enum TablePart {
 #[derive(Debug, Clone)]
 pub struct Report {
     pub(crate) reading: Reading,
-    /// `None` if they were not requested or not received, or if the node's release has none.
+    /// `None` if they were not requested or not received, or if the server has none.
     pub(crate) states: Option<Vec<StatedPeer<SignedAnnouncement>>>,
 }
 
@@ -101,12 +101,12 @@ impl Client {
         request.baseline.take_if(|_| !self.network.accepted().is_empty());
         let client = self.clone();
         let parts = async move {
-            let sent = client.within_timeout(client.send_snapshot(peer.clone(), &request));
+            let sent = client.within_timeout(client.send_snapshot(peer, &request));
             let Sent { session, response } = sent.await?;
             let paths =
                 crate::hubs::name_hubs(&client.endpoint, &session.remote_id(), session.paths());
             let reached = [Reply::Connected(session.route()), Reply::Paths(paths)];
-            let rest = client.read_table((peer, session), response, request).try_flatten_stream();
+            let rest = client.read_table(session, response, request).try_flatten_stream();
             Ok(stream::iter(reached).map(|it| Ok(TablePart::Reply(it))).chain(rest))
         };
         parts.try_flatten_stream().boxed()
@@ -134,7 +134,7 @@ impl Client {
 
     async fn read_table(
         self,
-        (peer, session): (EndpointAddr, Session),
+        session: Session,
         response: Result<ResponseReader<RecvStream>, AskError>,
         request: TableRequest,
     ) -> Result<Parts, AskError> {
@@ -143,10 +143,7 @@ impl Client {
                 (preface, session.clone().read_peer_pages(response, MAX_ENTRIES).boxed())
             }
             Err(error) if error.kind == FailKind::Unsupported => {
-                return Ok(self.request_separately(session, request.scope).await);
-            }
-            Err(error) if matches!(error.kind, FailKind::Lost | FailKind::Refused) => {
-                return self.request_of_earlier(peer, request.scope).await.ok_or(error);
+                return Ok(self.list_minimal_server(session, request.scope));
             }
             // After `NotMember`, the node may still have a table under another accepted secret.
             Err(error) => (Vec::new(), stream::once(ready(Err(error))).boxed()),
@@ -202,44 +199,17 @@ impl Client {
         Ok((parts, pages.into_rest()))
     }
 
-    /// Dials again, and gets the same parts if the peer predates `Snapshot`. A server that is built
-    /// on irpc alone drops the connection after an unknown request, instead of responding.
-    async fn request_of_earlier(self, peer: EndpointAddr, scope: Scope) -> Option<Parts> {
-        let session = self.connect(peer).await.ok()?;
-        let versions = session.whoami().await.ok()?.protocol_versions;
-        let speaks = |version: ProtocolVersion| versions.contains(&version.number());
-        let scope = match scope {
-            _ if speaks(ProtocolVersion::V14) => return None,
-            Scope::States if !speaks(ProtocolVersion::V5) => Scope::Standing,
-            scope => scope,
-        };
-        Some(self.request_separately(session, scope).await)
-    }
-
-    /// Gets the same parts from a node that predates `Snapshot`.
-    async fn request_separately(self, session: Session, scope: Scope) -> Parts {
-        let request = listing::request(&self.network, session.proof, MAX_ENTRIES);
-        let pages = session.request_pages(request, MAX_ENTRIES);
-        let pages = listing::with_fallback(pages, &self.network, &session, MAX_ENTRIES);
-        let mut pages = self.with_other_tables(&session, pages);
+    /// Gets the same parts from a server without `Snapshot`. The report has no states.
+    fn list_minimal_server(self, session: Session, scope: Scope) -> Parts {
+        let pages = self.with_other_tables(&session, session.list_peers(MAX_ENTRIES).boxed());
         if scope == Scope::Entries {
             return as_parts(pages).boxed();
         }
-        // The standing is read before and after the table, since it may change in between.
-        let before = request_verdict(&self, &session).await;
-        // If the states were requested before or after the table, a peer that came or went in
-        // between could be missing from both responses.
-        let states =
-            async { if scope == Scope::States { session.await_states().await } else { Ok(None) } };
-        let (first, states) = tokio::join!(pages.next(), states);
         let report = async move {
-            let reading = match before.verdict {
-                Verdict::Complete => request_verdict(&self, &session).await,
-                _ => before,
-            };
-            Ok(TablePart::Report(Box::new(Report::new(reading, states))))
+            let reading = request_verdict(&self, &session).await;
+            Ok(TablePart::Report(Box::new(Report { reading, states: None })))
         };
-        let parts = as_parts(stream::iter(first).chain(pages)).chain(stream::once(report));
+        let parts = as_parts(pages).chain(stream::once(report));
         // End after the first error, as the pages do.
         stream::try_unfold(parts.boxed(), |mut parts| async move {
             Ok(parts.try_next().await?.map(|part| (part, parts)))

@@ -15,7 +15,7 @@ pub(super) const MAX_STATES: u32 = 4096;
 
 impl Client {
     /// Requests the states over an open `session`, within this client's timeout. Retries a busy
-    /// node, and returns `None` if its release has no states.
+    /// node, and returns `None` if the server has no states.
     #[doc(hidden)]
     pub async fn states_over(
         &self,
@@ -79,7 +79,7 @@ impl Session {
     }
 
     /// Like [`Self::states`], but retries a busy node until the client's timeout, and returns
-    /// `None` if the node's release has no states.
+    /// `None` for a minimal server, which has no states.
     pub(crate) async fn await_states(
         &self,
     ) -> Result<Option<Vec<StatedPeer<SignedAnnouncement>>>, AskError> {

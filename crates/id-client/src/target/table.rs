@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Pause before retrying after a node's rate limit has refused the request. Origin: the node allows
-/// one request a second, and one before protocol version 14 needs two.
+/// one request a second, and this leaves a margin.
 const RATE_LIMIT_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) struct Table {

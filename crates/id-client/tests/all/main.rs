@@ -5,6 +5,7 @@
 
 mod dialled;
 mod former_secrets;
+mod minimal_server;
 mod names;
 mod real;
 mod retry_token;

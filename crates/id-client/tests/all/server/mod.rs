@@ -335,7 +335,7 @@ async fn play(script: &Script, mut send: SendStream, connection: &Connection) {
     }
 }
 
-fn announce(endpoint: &Endpoint, network: &Network) -> SignedAnnouncement {
+pub(crate) fn announce(endpoint: &Endpoint, network: &Network) -> SignedAnnouncement {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     let announcement = PeerAnnouncement {
         node_id: endpoint.id(),
@@ -351,7 +351,7 @@ fn announce(endpoint: &Endpoint, network: &Network) -> SignedAnnouncement {
     SignedAnnouncement::sign(announcement, endpoint.secret_key()).unwrap()
 }
 
-fn entry(announcement: &SignedAnnouncement, source: Source) -> Vec<u8> {
+pub(crate) fn entry(announcement: &SignedAnnouncement, source: Source) -> Vec<u8> {
     let age = Duration::from_secs(1);
     PeerEntry { announcement: announcement.clone(), age, source, verified_age: None }.encode()
 }
