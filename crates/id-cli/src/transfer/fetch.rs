@@ -26,8 +26,8 @@ use crate::{settings::already_exists, stderr};
 pub(crate) struct Destination {
     pub(crate) path: PathBuf,
     pub(crate) if_taken: IfTaken,
-    /// The mode from the node; `None` if it stores none.
-    pub(crate) mode: Option<FileMode>,
+    /// The mode from the node.
+    pub(crate) mode: FileMode,
 }
 
 /// Fetches a blob into `target` atomically, even across a power failure, and returns the number of
@@ -217,7 +217,7 @@ mod tests {
 
     fn open(target: &Path, if_taken: IfTaken) -> Result<Part> {
         let hash = BlobHash(*bao_tree::blake3::hash(b"fetched").as_bytes());
-        Part::open(Destination { path: target.to_owned(), if_taken, mode: None }, hash)
+        Part::open(Destination { path: target.to_owned(), if_taken, mode: FileMode::DEFAULT }, hash)
     }
 
     fn fetched(mut part: Part) -> Part {

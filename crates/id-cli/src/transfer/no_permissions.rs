@@ -17,7 +17,7 @@ pub(crate) fn mode_to_store(_: &Metadata) -> Option<FileMode> {
 pub(super) struct Allowed;
 
 impl Allowed {
-    pub(super) fn new(_: Option<FileMode>, _: &Path) -> Self {
+    pub(super) fn new(_: FileMode, _: &Path) -> Self {
         Self
     }
 

@@ -28,8 +28,8 @@ pub(super) struct Allowed {
 }
 
 impl Allowed {
-    /// Combines the mode from the node, if it stores modes, with that of the file at `target`.
-    pub(super) fn new(stored: Option<FileMode>, target: &Path) -> Self {
+    /// Combines the mode from the node with that of the file at `target`.
+    pub(super) fn new(stored: FileMode, target: &Path) -> Self {
         let replaced = fs::metadata(target).ok().filter(Metadata::is_file);
         let bits = allowed(stored, replaced.as_ref().map(Metadata::mode));
         let group = replaced.filter(|_| without_group(bits) != bits).map(|file| file.gid());
@@ -69,12 +69,11 @@ impl Allowed {
 }
 
 /// Returns the permissions of a fetched file, before the umask.
-fn allowed(stored: Option<FileMode>, replaced: Option<u32>) -> u32 {
+fn allowed(stored: FileMode, replaced: Option<u32>) -> u32 {
     let bits = match stored {
-        Some(FileMode::DEFAULT) => 0o666,
+        FileMode::DEFAULT => 0o666,
         // The mode is the node's claim, and must not lock the owner out.
-        Some(mode) => mode.bits() | 0o400,
-        None => 0o666 | (replaced.unwrap_or(0) & 0o111),
+        mode => mode.bits() | 0o400,
     };
     replaced.map_or(bits, |replaced| limited_by(bits, replaced))
 }
@@ -98,27 +97,25 @@ mod tests {
     #[test]
     fn stored_and_replaced_modes_combine() {
         for (stored, replaced, expected) in [
-            (Some(0o600), None, 0o600),
-            (Some(0o644), None, 0o666),
-            (Some(0o000), None, 0o400),
-            (Some(0o600), Some(0o644), 0o600),
-            (Some(0o644), Some(0o600), 0o600),
-            (Some(0o755), Some(0o600), 0o700),
-            (Some(0o755), Some(0o644), 0o755),
-            (Some(0o644), Some(0o755), 0o644),
-            (None, None, 0o666),
-            (None, Some(0o600), 0o600),
-            (None, Some(0o4755), 0o755),
+            (0o600, None, 0o600),
+            (0o644, None, 0o666),
+            (0o000, None, 0o400),
+            (0o600, Some(0o644), 0o600),
+            (0o644, Some(0o600), 0o600),
+            (0o755, Some(0o600), 0o700),
+            (0o755, Some(0o644), 0o755),
+            (0o644, Some(0o755), 0o644),
+            (0o755, Some(0o4755), 0o755),
         ] {
-            let allowed = allowed(stored.map(FileMode::new), replaced);
-            assert_eq!(allowed, expected, "{stored:?} over {replaced:?}: {allowed:o}");
+            let allowed = allowed(FileMode::new(stored), replaced);
+            assert_eq!(allowed, expected, "{stored:o} over {replaced:?}: {allowed:o}");
         }
     }
 
     proptest! {
         #[test]
-        fn replacing_never_widens_access(stored: Option<u32>, replaced: u32) {
-            let allowed = allowed(stored.map(FileMode::new), Some(replaced));
+        fn replacing_never_widens_access(stored: u32, replaced: u32) {
+            let allowed = allowed(FileMode::new(stored), Some(replaced));
             prop_assert_eq!(allowed & !0o777, 0);
             prop_assert_eq!(allowed & !replaced & 0o066, 0);
         }

@@ -15,10 +15,10 @@ use crate::{
 
 /// Blob names.
 ///
-/// These requests fail with [`FailKind::Unsupported`] if the peer predates protocol version 4 or
-/// has no blob store. Changes fail with [`FailKind::NotWriter`] unless the client is one of its
-/// writers. An acknowledged change is durable. After a timeout or a lost connection, a change may
-/// or may not have been applied; repeating it is safe.
+/// These requests fail with [`FailKind::Unsupported`] if the peer has no blob store. Changes fail
+/// with [`FailKind::NotWriter`] unless the client is one of its writers. An acknowledged change is
+/// durable. After a timeout or a lost connection, a change may or may not have been applied;
+/// repeating it is safe.
 impl Session {
     /// Maps `name` to the blob with this hash. Succeeds without change if it already refers to it.
     ///
@@ -32,16 +32,6 @@ impl Session {
         if_taken: IfTaken,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         self.put(PutRequest::new(Some(self.proof), name, hash, if_taken))
-    }
-
-    /// Returns whether the peer stores file modes. If it doesn't, [`Session::put_file`],
-    /// [`Session::get_file`] and [`Session::list_files`] fail with [`FailKind::Protocol`].
-    pub async fn stores_modes(&self) -> Result<bool, AskError> {
-        match self.get_file(&BlobName::new("mode").expect("a valid name")).await {
-            Err(error) if error.kind == FailKind::Protocol => Ok(false),
-            Err(error) if error.kind != FailKind::NotFound => Err(error),
-            _ => Ok(true),
-        }
     }
 
     /// Maps `name` to a blob like [`Session::put_name`], which keeps the name's mode, and sets the

@@ -113,19 +113,6 @@ async fn find_keeps_server_order() {
 }
 
 #[tokio::test]
-async fn malformed_probe_means_no_modes() {
-    for (code, expected) in [
-        (ErrorCode::Malformed, Ok(false)),
-        (ErrorCode::NotFound, Ok(true)),
-        (ErrorCode::NotMember, Err(FailKind::NotMember)),
-    ] {
-        let response = [MetaResponse::error(code, "no")];
-        let probed = asked(response, async |session| session.stores_modes().await).await;
-        assert_eq!(probed.map_err(|error| error.kind), expected);
-    }
-}
-
-#[tokio::test]
 async fn get_file_checks_the_name() {
     let file = NamedFile { blob: named("a"), mode: FileMode::new(0o600) };
     let get = async |text: &str| {

@@ -282,7 +282,6 @@ async fn modes_survive_restart_and_plain_requests_omit_them() {
         let node = lab.node(on_disk(&dir, &writer)).await;
         let hash = put_new(&writer, &node, "a").await;
         let (asked, refuse) = (session(&writer, &node).await, IfTaken::Refuse);
-        assert_eq!(kind(asked.stores_modes().await), Ok(true));
         let puts = [("a", 0o700), ("a", 0o755), ("b", 0o600), ("e", 0o600), ("e", 0o644)];
         for (text, bits) in puts {
             asked.put_file(&name(text), hash, FileMode::new(bits), refuse).await.unwrap();

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_client::id_proto::{BlobKey, FileMode, NamedBlob};
+use id_client::id_proto::{BlobKey, NamedBlob, NamedFile};
 
 use super::{BlobNode, first_found, from_any, get_folder, print};
 use crate::{
@@ -30,7 +30,7 @@ pub(crate) async fn run(args: GetArgs, ctx: &CommandContext) -> Result<Exit> {
     match settings.target {
         Target::Stdout => to_stdout(&blob, &node.peer, args.progress).await?,
         Target::File(path) => {
-            let (blob, mode) = with_mode(&node, blob, &settings.keys).await?;
+            let NamedFile { blob, mode } = with_mode(&node, blob, &settings.keys).await?;
             let target = Destination { path, if_taken: settings.if_taken, mode };
             let meter = Meter::new(args.progress, blob.name.as_str(), blob.size);
             let fetched = to_file(&blob, &node.peer, &target, meter).await?;
@@ -64,21 +64,14 @@ async fn located(
     }
 }
 
-/// Looks up the mode of a blob's name, if the node stores modes. If the name has been replaced
-/// meanwhile, returns its new blob, because the mode belongs to that.
-async fn with_mode(
-    node: &BlobNode,
-    blob: NamedBlob,
-    keys: &[BlobKey],
-) -> Result<(NamedBlob, Option<FileMode>)> {
-    if !node.stores_modes().await? {
-        return Ok((blob, None));
-    }
+/// Looks up the mode of a blob's name. If the name has been replaced meanwhile, returns its new
+/// blob, because the mode belongs to that.
+async fn with_mode(node: &BlobNode, blob: NamedBlob, keys: &[BlobKey]) -> Result<NamedFile> {
     let file = node.session().get_file(&blob.name).await;
     let file = file.map_err(|error| node.refused(blob.name.as_str(), &error))?;
     let is_by_hash = keys.contains(&BlobKey::Hash(blob.hash));
     ensure!(!is_by_hash || file.blob.hash == blob.hash, "{} has just lost its name", blob.hash);
-    Ok((file.blob, Some(file.mode)))
+    Ok(file)
 }
 
 async fn to_stdout(blob: &NamedBlob, peer: &Peer, progress: ProgressMode) -> Result<()> {

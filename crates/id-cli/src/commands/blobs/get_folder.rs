@@ -37,8 +37,7 @@ struct Planned {
 pub(super) async fn run(args: &GetArgs, ctx: &CommandContext) -> Result<Option<Exit>> {
     let settings = GetFolderSettings::new(args, &ctx.local())?;
     let mut node = BlobNode::reach(&settings.ask, ctx).await?;
-    let has_modes = node.stores_modes().await?;
-    let files = files(&node, &settings.prefixes, has_modes).await?;
+    let files = files(&node, &settings.prefixes).await?;
     if files.is_empty() {
         return Ok(None);
     }
@@ -48,7 +47,7 @@ pub(super) async fn run(args: &GetArgs, ctx: &CommandContext) -> Result<Option<E
     // The sizes are untrusted.
     let size = placed.iter().fold(0_u64, |size, it| size.saturating_add(it.blob.size));
     let meter = Meter::new(args.progress, &format!("{} files", placed.len()), size);
-    let plan = plan(placed, has_modes, &settings, &meter, ctx)?;
+    let plan = plan(placed, &settings, &meter, ctx)?;
     if plan.iter().any(|it| !it.is_there) {
         // Hashing the existing files may have outlasted the membership proof.
         node = BlobNode::reach(&settings.ask, ctx).await?;
@@ -61,9 +60,9 @@ pub(super) async fn run(args: &GetArgs, ctx: &CommandContext) -> Result<Option<E
     failed.map_or(Ok(Some(Exit::Ok)), Err)
 }
 
-async fn files(node: &BlobNode, prefixes: &[String], with_modes: bool) -> Result<Vec<NamedFile>> {
+async fn files(node: &BlobNode, prefixes: &[String]) -> Result<Vec<NamedFile>> {
     let max = BlobNode::MAX_NAMES;
-    let files = node.files_below(prefixes.to_vec(), None, max + 1, with_modes);
+    let files = node.files_below(prefixes.to_vec(), None, max + 1, true);
     let files: Result<Vec<_>, _> = files.try_collect().await;
     let files = files.map_err(|error| node.refused("listing names", &error))?;
     ensure!(files.len() <= max as usize, "the node lists more than {max} such names");
@@ -95,7 +94,6 @@ fn incomplete(n_left_out: usize) -> Option<anyhow::Error> {
 /// Checks all target files before the first download, so that none is overwritten unintentionally.
 fn plan(
     placed: Vec<Placed>,
-    has_modes: bool,
     settings: &GetFolderSettings,
     meter: &Meter,
     ctx: &CommandContext,
@@ -117,7 +115,7 @@ fn plan(
                 // On a case-insensitive file system, two names may be one file.
                 let if_taken =
                     if found == Found::Nothing { IfTaken::Refuse } else { settings.if_taken };
-                let target = Destination { path, if_taken, mode: has_modes.then_some(mode) };
+                let target = Destination { path, if_taken, mode };
                 plan.push(Planned { blob, target, is_there: found == Found::Blob });
             }
         }

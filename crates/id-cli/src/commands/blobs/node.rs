@@ -92,11 +92,6 @@ impl BlobNode {
         self.session.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns whether the node stores file modes. Earlier releases don't.
-    pub(super) async fn stores_modes(&self) -> Result<bool, CliError> {
-        self.session().stores_modes().await.map_err(|error| self.refused("querying modes", &error))
-    }
-
     /// Points a name at a blob. Reconnects if necessary: the node closes a connection after an idle
     /// minute, and hashing or sending a file may take longer.
     pub(super) async fn put_name(

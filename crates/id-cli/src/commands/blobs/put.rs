@@ -3,15 +3,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::File,
-    io,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result};
-use id_client::{
-    AskError, FailKind,
-    id_proto::{FileMode, IfTaken},
-};
+use id_client::{AskError, FailKind, id_proto::IfTaken};
 
 use super::{
     BlobNode,
@@ -50,10 +46,6 @@ pub(crate) async fn run(args: PutArgs, ctx: &CommandContext) -> Result<Exit> {
         let hint = "--public publishes them; `id-node init NAME` starts a private network";
         return Err(CliError::usage(message).with_hint(hint).into());
     }
-    let has_modes = node.stores_modes().await?;
-    if !has_modes {
-        warn_of_lost_modes(&files, ctx);
-    }
     let size = |file: &ToPut| std::fs::metadata(&file.path).map_or(0, |file| file.len());
     let label = match &files[..] {
         [file] => file.name.to_string(),
@@ -63,7 +55,7 @@ pub(crate) async fn run(args: PutArgs, ctx: &CommandContext) -> Result<Exit> {
     let uploads = Uploads::new();
     // Without `-r`, puts are sequential, because a later file may replace an earlier name.
     let n_at_once = if settings.is_recursive { AT_ONCE } else { 1 };
-    let put = |file| put(&node, &uploads, file, has_modes, settings.if_taken, meter.part());
+    let put = |file| put(&node, &uploads, file, settings.if_taken, meter.part());
     let (done, failed) = in_order(&files, n_at_once, put).await;
     drop(meter);
     let failed = failed.or_else(|| {
@@ -72,23 +64,6 @@ pub(crate) async fn run(args: PutArgs, ctx: &CommandContext) -> Result<Exit> {
     });
     print(args.json, &done, failed.as_ref())?;
     failed.map_or(Ok(Exit::Ok), Err)
-}
-
-fn mode(file: &ToPut) -> io::Result<Option<FileMode>> {
-    Ok(mode_to_store(&std::fs::metadata(&file.path)?))
-}
-
-/// Names the files whose modes a node of an earlier release loses.
-fn warn_of_lost_modes(files: &[ToPut], ctx: &CommandContext) {
-    let lost = files.iter().filter_map(|file| {
-        let mode = mode(file).ok()?.filter(|mode| *mode != FileMode::DEFAULT)?;
-        Some(format!("{} ({mode})", file.path.display()))
-    });
-    let lost: Vec<_> = lost.collect();
-    if !lost.is_empty() {
-        let lost = some_of(&lost, ctx);
-        stderr::warning(&format!("the node runs an earlier release, and loses the mode of {lost}"));
-    }
 }
 
 /// Returns the files to put, and the number of named paths that are left out to protect secrets.
@@ -188,13 +163,12 @@ async fn put(
     node: &BlobNode,
     uploads: &Uploads,
     file: &ToPut,
-    has_modes: bool,
     if_taken: IfTaken,
     mut meter: Meter,
 ) -> Result<Changed> {
     let not_put = || format!("can't put {}", file.path.display());
     let outgoing = uploads.read(&file.path, &mut meter).await.with_context(not_put)?;
-    let mode = mode(file).with_context(not_put)?.filter(|_| has_modes);
+    let mode = mode_to_store(&std::fs::metadata(&file.path).with_context(not_put)?);
     let name = || node.put_name(&file.name, outgoing.hash(), mode, if_taken);
     let (mut named, mut n_sent) = (name().await, 0);
     for _ in 0..MAX_UPLOADS {
