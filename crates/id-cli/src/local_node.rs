@@ -190,7 +190,7 @@ impl LocalNode {
         keyring.is_some_and(|keyring| keyring.excluded.contains(peer))
     }
 
-    /// Returns the node's relays if it runs in `network`. Earlier releases don't record them.
+    /// Returns the node's relays if it runs in `network`.
     pub(crate) fn relay(&self, network: &Network) -> Option<Relay> {
         let dir = self.data_dir.as_deref().filter(|_| self.is_in(network))?;
         Some(running(dir)?.relay?.with_token(saved_token(dir).as_deref()))
@@ -210,7 +210,7 @@ impl LocalNode {
         self.in_network(network)?.ok_or_else(|| self.missing().into())
     }
 
-    /// Returns the operator key, or `None` if the node's release creates none.
+    /// Returns the operator key, or `None` if there is none.
     ///
     /// Fails if the key is unreadable, or readable by other users.
     pub(crate) fn operator_key(&self) -> Result<Option<SecretKey>, DataDirError> {
@@ -288,7 +288,7 @@ pub(crate) mod tests {
             RuntimeFile { pid: std::process::id(), ..running().unwrap().runtime.clone().unwrap() };
         std::fs::write(dir.path().join("node.json"), runtime.to_json()).unwrap();
         let relay = |network: Network| LocalNode::find(Some(dir.path())).unwrap().relay(&network);
-        assert_eq!(relay(Network::public()), None, "of a release that notes no settings");
+        assert_eq!(relay(Network::public()), None, "no settings are recorded");
         let settings = r#"{"settings": {"relay": {"value": "http://relay.example/"}}}"#;
         std::fs::write(dir.path().join("settings.json"), settings).unwrap();
         let own = "http://relay.example/".parse().unwrap();

@@ -62,8 +62,7 @@ impl ShownNode {
     async fn read<T: DeserializeOwned>(&self, path: &str, time: Duration) -> Result<T> {
         let read = timeout(time, self.read_signed(path, time)).await;
         match read.ok().context("it does not respond").flatten() {
-            Ok(Some(value)) => Ok(value),
-            Ok(None) => Err(without_secret(&self.topic, "it runs an earlier release").into()),
+            Ok(value) => Ok(value),
             Err(error) => {
                 let why = sanitize::text(&format!("{error:#}")).into_owned();
                 let message = format!("cannot read this machine's node at {}: {why}", self.http);
@@ -72,19 +71,13 @@ impl ShownNode {
         }
     }
 
-    /// Returns `None` if the server lacks the route.
-    async fn read_signed<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        time: Duration,
-    ) -> Result<Option<T>> {
+    async fn read_signed<T: DeserializeOwned>(&self, path: &str, time: Duration) -> Result<T> {
         // A new key's id is a random number that nobody has seen.
         let target = format!("{path}?challenge={}", SecretKey::generate().public());
         let mut response = loop {
             let response = http::get(self.http, &target, time).await?;
             match response.status {
                 StatusCode::SERVICE_UNAVAILABLE => sleep(BUSY_DELAY).await,
-                StatusCode::NOT_FOUND => return Ok(None),
                 _ => break response.successful()?,
             }
         };
@@ -94,7 +87,7 @@ impl ShownNode {
             signature.is_some_and(|it| shown::verify(&self.id, &target, &body, it.as_bytes())),
             "the response lacks the node's signature, so another program has that port"
         );
-        serde_json::from_slice(&body).context("invalid response").map(Some)
+        serde_json::from_slice(&body).context("invalid response")
     }
 }
 

@@ -152,7 +152,7 @@ fn options(args: &DoctorArgs, local: &LocalNode) -> Result<Options> {
             None => Ok(Options { data_dir: named, ..args.node.clone() }),
         };
     };
-    // Earlier releases don't record their settings.
+    // The node may not have recorded its settings yet.
     let only_dir = || Options { data_dir: Some(dir.to_owned()), ..Options::default() };
     Ok(running(dir).unwrap_or_else(only_dir))
 }

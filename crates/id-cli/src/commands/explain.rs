@@ -32,7 +32,7 @@ pub(crate) async fn run(args: ExplainArgs, ctx: &CommandContext) -> Result<Exit>
     let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint).with_network(ask.network.clone()).with_timeout(ask.timeout);
     let mut answer = ask_first(&ask.nodes, |node| explain(client.clone(), node, peer)).await?;
-    // The node may never have met the peer, or run an earlier release.
+    // The node may never have met the peer.
     if is_revoked && answer.state.is_none() {
         answer.state = Some((PeerState::Revoked, None));
     }
@@ -59,7 +59,7 @@ pub(crate) async fn run(args: ExplainArgs, ctx: &CommandContext) -> Result<Exit>
 async fn explain(client: Client, node: EndpointAddr, peer: PublicKey) -> Result<Answer, AskError> {
     let session = client.connect(node).await?;
     let explanation = session.explain(peer).await?;
-    // Earlier releases don't report states.
+    // The explanation is useful without the states, which a busy node may refuse.
     let states = session.states().await.unwrap_or_default();
     let stated = states.into_iter().find(|it| it.entry.announcement.node_id == peer);
     let state = match stated {

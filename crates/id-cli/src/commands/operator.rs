@@ -163,10 +163,8 @@ impl Operator {
         let buckets = self.roster.as_ref().map_or_else(BucketDigests::default, Roster::buckets);
         let (summary, buckets) = (Summary::default(), Some(buckets));
         let request = SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets };
-        let mut response = match session.sync_roster(request).await {
-            Err(error) if error.kind == FailKind::Unsupported => return Ok(()),
-            response => response.map_err(|error| self.failed(&error))?,
-        };
+        let mut response =
+            session.sync_roster(request).await.map_err(|error| self.failed(&error))?;
         response.records.extend(self.roster.iter().flat_map(Roster::records).cloned());
         let id = response.summary.roster;
         self.roster = id.and_then(|id| Roster::new(id, response.records, unix_now()));
@@ -200,8 +198,6 @@ impl Operator {
 
     pub(super) fn failed(&self, error: &AskError) -> CliError {
         match error.kind {
-            FailKind::Unsupported => CliError::usage("this machine's node runs an earlier release")
-                .with_hint("restart it"),
             FailKind::Protocol | FailKind::NotOperator => CliError::failure(&error.message),
             _ => not_reached_at(&self.node, error),
         }

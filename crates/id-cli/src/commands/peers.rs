@@ -207,7 +207,7 @@ fn warn_of_incomplete_tags(Outcome { document, extras, .. }: &Outcome) {
     let n_peers = document.peers.iter().filter(|peer| extras.lacks_tags(peer)).count();
     if n_peers > 0 {
         stderr::warning(&format!(
-            "peers with incomplete tags: {n_peers}; the queried nodes lack them, or run an earlier release"
+            "peers with incomplete tags: {n_peers}; the queried nodes lack them"
         ));
     }
 }

@@ -95,8 +95,8 @@ async fn local_session(
     timeout(LOCAL_TIMEOUT, client.connect(node)).await.ok()?.ok()
 }
 
-/// Requests that `node` ping `peer`. Returns `None` if `node` does not list the peer, or runs an
-/// earlier release.
+/// Requests that `node` ping `peer`. Returns `None` if `node` does not list the peer, or refuses the
+/// request.
 async fn ping_from(
     node: Option<&Session>,
     peer: PublicKey,

@@ -305,7 +305,7 @@ impl Watch<'_> {
         Ok(self.printer.round(&news, &absence, &round, SystemTime::now())?)
     }
 
-    /// Queries the first seed for gone peers. Earlier releases report none.
+    /// Queries the first seed for gone peers.
     async fn gone_peers(&self) -> Option<Absence> {
         absence(self.client(), self.settings.seeds.first()?.clone()).await.ok()
     }

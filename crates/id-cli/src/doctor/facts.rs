@@ -150,7 +150,7 @@ pub(crate) enum Own {
 /// The local node's status.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnStatus {
-    /// `None` for earlier releases.
+    /// `None` if the node reports none that this release knows.
     pub(crate) standing: Option<Standing>,
     pub(crate) node_id: PublicKey,
     pub(crate) versions: Vec<u16>,

@@ -32,7 +32,7 @@ pub(crate) struct Answers {
     pub(crate) whoami: Whoami,
     /// A node may identify itself but refuse this request.
     pub(crate) status: Result<StatusReport, AskError>,
-    /// An error with earlier releases; `None` if not requested.
+    /// `None` if not requested.
     pub(crate) introducers: Option<Result<IntroducersReport, AskError>>,
     /// The peers' names by id, if requested.
     pub(crate) names: BTreeMap<String, String>,
@@ -77,7 +77,7 @@ struct About {
 
 #[derive(Debug, Serialize)]
 struct Status {
-    /// `None` for earlier releases.
+    /// `None` if the node reports none that this release knows.
     #[serde(serialize_with = "standing_json")]
     standing: Option<Standing>,
     uptime_secs: u64,
@@ -367,29 +367,13 @@ impl Status {
 
     /// Returns the problems that need the operator's attention.
     fn problems(&self) -> Vec<(&'static str, String)> {
-        let isolated = match self.n_neighbours {
-            0 => "it has no neighbour: run `id-cli doctor`".to_owned(),
-            n => format!("it hears none of its {n} neighbours: run `id-cli doctor`"),
-        };
-        let isolated = self.isolated.then_some(("isolated", isolated));
-        let count = |name| self.counters.get(name).copied().unwrap_or(0);
-        let n_dated = count("refused_expired") + count("refused_future_dated");
-        let clock = format!(
-            "{n_dated} announcements were refused for their timestamp, and none accepted: check \
-             this machine's clock"
-        );
-        let is_clock_wrong = n_dated > 0 && self.table_size == 0 && count("believed") == 0;
-        let clock = is_clock_wrong.then_some(("clock", clock));
         let identity = self.channels.get("identity").map(|what| ("identity", what.clone()));
         let network = self.channels.get("network").map(|what| ("network", what.clone()));
         let reload = self.channels.get("access").filter(|what| what.contains("a reload failed"));
         let reload = reload.map(|what| ("settings", what.clone()));
         let blobs = self.channels.get("blobs").map(|what| ("blobs", what.clone()));
-        // Earlier releases report no standing.
-        let guessed = isolated.into_iter().chain(clock).filter(|_| self.standing.is_none());
         self.standing_line()
             .into_iter()
-            .chain(guessed)
             .chain(identity)
             .chain(network)
             .chain(reload)
@@ -561,11 +545,8 @@ peers: 3 up; 1 neighbour
 "#]]
         );
         let channels = vec![("identity".to_owned(), "another node has this one's key".to_owned())];
-        let sick = summary(StatusReport { isolated: true, channels, ..report() });
-        assert!(sick.contains("\nisolated: ") && sick.contains("\nidentity: "), "{sick}");
-        let counters = vec![("refused_expired".to_owned(), 7)];
-        let late = summary(StatusReport { table_size: 0, counters, ..report() });
-        assert!(late.contains("\nclock: 7 announcements"), "{late}");
+        let sick = summary(StatusReport { channels, ..report() });
+        assert!(sick.contains("\nidentity: "), "{sick}");
     }
 
     #[test]

@@ -102,7 +102,7 @@ async fn ask(ctx: &CommandContext) -> Option<Known> {
     let (live, states, paths) =
         tokio::join!(live.try_collect(), session.states(), session.peer_paths());
     // Skip revoked peers. They have released their names, which are resolved through the roster
-    // instead. Earlier releases report neither states nor paths.
+    // instead.
     let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
     let gone = states.unwrap_or_default().into_iter().filter(|it| is_gone(it.state));
     let gone = gone.map(|it| it.entry.announcement).collect();

@@ -66,7 +66,7 @@ pub(super) fn local_key(local: &LocalNode) -> Result<SecretKey, CliError> {
     match local.operator_key() {
         Ok(Some(key)) => Ok(key),
         Ok(None) => Err(failed("this machine's node has no operator-key".to_owned())
-            .with_hint("it runs an earlier release: upgrade and restart it")),
+            .with_hint("restart the node, which creates one")),
         Err(error) => Err(failed(error.to_string())
             .with_hint("only users who can read the node's data directory may do this")),
     }

@@ -94,10 +94,7 @@ impl Secrets {
         let told = session.keyring(0).await?;
         let summary = Summary::default();
         let notice = SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets: None };
-        let unfinished = match session.sync_roster(notice).await {
-            Err(error) if error.kind == FailKind::Unsupported => BTreeSet::new(),
-            response => response?.unfinished,
-        };
+        let unfinished = session.sync_roster(notice).await?.unfinished;
         let used = || vec![(network.clone(), SecretState::Used)];
         let mut networks = told.keyring.as_deref().map_or_else(used, live);
         let by_settings =
@@ -451,7 +448,7 @@ fn explain(work: Unfinished) -> &'static str {
 fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> String {
     match (told, operator) {
         (Err(error), _) if error.kind == FailKind::Unsupported => {
-            "it runs an earlier release, and stays until the old secret is removed".to_owned()
+            "it supports no keyring, and stays until the old secret is removed".to_owned()
         }
         (Err(error), _) => format!("it doesn't answer ({})", error.kind),
         (Ok(told), Some(operator)) if !told.operators.contains(&operator) => format!(

@@ -39,7 +39,7 @@ pub(crate) fn request(dir: &Path) -> Result<Response> {
     let before = Report::recorded(dir).and_then(|(_, outcome)| outcome);
     let Some((before, runtime)) = before.zip(RuntimeFile::read(dir).ok().flatten()) else {
         return Ok(Response::Unreachable(
-            "the node is still starting, or is of an earlier release: restart it to be sure".into(),
+            "the node is still starting: restart it to be sure".into(),
         ));
     };
     if !signal(dir, runtime.pid) {
