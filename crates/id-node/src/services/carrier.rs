@@ -1,22 +1,17 @@
 //! The QUIC connections that carry streams: their settings and windows.
 
-use std::{
-    future::pending,
-    io,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{future::pending, io, sync::Arc, time::Duration};
 
 use id_proto::services::wire::MAX_MESSAGE_LEN;
 use iroh::endpoint::{
     Connection, ConnectionError, QuicTransportConfig, QuicTransportConfigBuilder, VarInt,
 };
 
-use super::{congestion, lock};
+use super::congestion;
 
 /// Maximum bytes of a stream that are in transit or, without frames, unread. Origin: 25 MB/s over
 /// 100 ms.
-pub(super) const STREAM_WINDOW: u32 = 5 << 19;
+const STREAM_WINDOW: u32 = 5 << 19;
 /// The same for a connection. Origin: a guess.
 const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
 /// Maximum unacknowledged bytes of a connection. Origin: below the peer's window, which reopens only
@@ -55,32 +50,16 @@ pub(super) fn lasting(transport: QuicTransportConfigBuilder) -> QuicTransportCon
 #[derive(Debug)]
 pub(super) struct Carrier {
     pub(super) connection: Connection,
-    window: Mutex<u32>,
 }
-
-/// Room for one more stream's unread data in a connection's window, until it is dropped.
-#[derive(Debug)]
-pub(super) struct Widening<'a>(&'a Carrier);
 
 impl Carrier {
     pub(super) fn new(connection: Connection) -> Arc<Self> {
-        Arc::new(Self { connection, window: CONNECTION_WINDOW.into() })
+        Arc::new(Self { connection })
     }
 
     /// Gives an incoming connection its full window.
     pub(super) fn admit(&self) {
-        self.set_window(|it| it);
-    }
-
-    pub(super) fn widen(&self) -> Widening<'_> {
-        self.set_window(|it| it + STREAM_WINDOW);
-        Widening(self)
-    }
-
-    fn set_window(&self, change: impl FnOnce(u32) -> u32) {
-        let mut window = lock(&self.window);
-        *window = change(*window);
-        self.connection.set_receive_window((*window).into());
+        self.connection.set_receive_window(CONNECTION_WINDOW.into());
     }
 
     pub(super) fn rtt(&self) -> Duration {
@@ -96,12 +75,6 @@ impl Carrier {
             error if close_code(&error) == Some(0) => pending().await,
             error => error.into(),
         }
-    }
-}
-
-impl Drop for Widening<'_> {
-    fn drop(&mut self) {
-        self.0.set_window(|it| it - STREAM_WINDOW);
     }
 }
 

@@ -39,9 +39,8 @@ use super::{
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of failing instances that are tried if none is up. Origin: a guess.
 const MAX_FAILING: usize = 3;
-/// Time without any response after which a connection is not used for new streams. Either the peer
-/// has restarted, or stalled streams that use no framing have filled the connection's flow control
-/// window. Origin: a guess that allows for several round trips between continents.
+/// Time without any response after which a connection is not used for new streams. The peer may
+/// have restarted. Origin: a guess that allows for several round trips between continents.
 const STALE_AFTER: Duration = Duration::from_secs(2);
 /// Time for which an idle connection is kept for further streams. Origin: HTTP clients usually keep
 /// theirs for a minute.
@@ -152,9 +151,8 @@ pub(super) async fn one(
             }
         }
     };
-    let (stream, has_frames) =
-        timeout(OPEN_TIMEOUT, open).await.or(Err(Refusal::Unreachable))??;
-    Ok(Upstream::Remote(End::quic(stream, has_frames, &shared.budget)))
+    let stream = timeout(OPEN_TIMEOUT, open).await.or(Err(Refusal::Unreachable))??;
+    Ok(Upstream::Remote(End::framed(stream, &shared.budget)))
 }
 
 /// Returns the link to `host`, and dials a new one if necessary. The dial outlives the request.
@@ -198,9 +196,8 @@ async fn dial(shared: &Arc<Shared>, host: PublicKey) -> Result<Arc<Carrier>, Ref
 }
 
 impl Link {
-    /// Requests a stream. Returns it, and whether the host has agreed to use framing on it. Returns
-    /// `None` if the connection has failed.
-    async fn request(&self, service: &ServiceName) -> Option<Result<(QuicStream, bool), Refusal>> {
+    /// Requests a stream. Returns `None` if the connection has failed.
+    async fn request(&self, service: &ServiceName) -> Option<Result<QuicStream, Refusal>> {
         let carrier = match self.carrier.wait().await {
             Ok(carrier) => carrier,
             Err(refusal) => return Some(Err(*refusal)),
@@ -212,7 +209,11 @@ impl Link {
             stream.write(&(service, true)).await?;
             let (response, has_frames) = stream.read::<Result<(), Refusal>>().await?;
             *lock(&self.silent_since) = None;
-            io::Result::Ok(response.map(|()| (stream, has_frames)))
+            io::Result::Ok(match response {
+                Ok(()) if has_frames => Ok(stream),
+                Ok(()) => Err(Refusal::Unreachable),
+                Err(refusal) => Err(refusal),
+            })
         };
         exchange.await.ok().or_else(|| {
             let code = carrier::close_code(&carrier.connection.close_reason()?)?;

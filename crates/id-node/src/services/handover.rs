@@ -6,7 +6,6 @@
 use std::{
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
     time::Duration,
 };
 
@@ -21,7 +20,6 @@ use tokio::{
 use super::{
     splice::End,
     stream::{QuicStream, read_message, write_message},
-    window::Budget,
 };
 
 /// Maximum number of connections that have not sent a token yet. Origin: only one is expected.
@@ -95,9 +93,9 @@ impl Channel {
         }
     }
 
-    pub(super) fn into_end(self, budget: &Arc<Budget>) -> io::Result<End> {
+    pub(super) fn into_end(self) -> io::Result<End> {
         match self {
-            Self::Quic(stream) => Ok(End::quic(stream, false, budget)),
+            Self::Quic(stream) => Ok(End::bare(stream)),
             Self::Tcp(socket) => End::tcp(socket),
         }
     }

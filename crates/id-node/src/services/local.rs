@@ -123,7 +123,7 @@ impl Handler {
         drop(output);
         let last = match result.map_err(anyhow::Error::downcast) {
             Ok(Some(upstream)) => {
-                return upstream.join(channel.into_end(&self.shared.budget)?).await;
+                return upstream.join(channel.into_end()?).await;
             }
             Ok(None) => Response::Done,
             Err(Ok(refusal)) => Response::Refused(refusal),
@@ -178,7 +178,7 @@ impl Handler {
         }
         let host = self.shared.directory().dialable(member)?;
         // Dial the host even if its tags lack the service, since they may be outdated. The tags
-        // only serve to explain a refusal by an earlier release, which gives no reason.
+        // only serve to explain why a node without services refuses the connection.
         let is_offered = (self.shared.directory().get(host))
             .is_none_or(|it| Offer::find(service, |key| it.tag(key)).is_some());
         dial::one(&self.shared, host, service).await.map_err(|refusal| {

@@ -1,6 +1,6 @@
 //! A local program's side of its exchange with the node.
 
-use std::{io, sync::Arc};
+use std::io;
 
 use anyhow::{Context, Result};
 use bytes::BytesMut;
@@ -108,8 +108,7 @@ impl Stream {
         mut output: impl AsyncWrite + Send + Unpin,
         on_end: impl FnOnce(),
     ) -> io::Result<()> {
-        let end =
-            self.channel.take().ok_or(io::ErrorKind::NotConnected)?.into_end(&Arc::default())?;
+        let end = self.channel.take().ok_or(io::ErrorKind::NotConnected)?.into_end()?;
         let receive = async {
             while let Some(bytes) = end.read(None).await? {
                 output.write_all(&bytes).await?;

@@ -23,7 +23,7 @@ use super::{
     check, liveness,
     metrics::Counters,
     splice::{self, End},
-    stream::QuicStream,
+    stream::{QuicStream, invalid},
 };
 
 /// Timeout for a request, and for the backend to accept. Origin: with a full listen queue, Linux
@@ -77,16 +77,13 @@ impl ProtocolHandler for Handler {
 }
 
 async fn serve(shared: &Arc<Shared>, caller: PublicKey, mut stream: QuicStream) -> io::Result<()> {
-    let (service, has_frames) = timeout(TIMEOUT, stream.read()).await??;
+    let (service, true) = timeout(TIMEOUT, stream.read()).await?? else { return Err(invalid()) };
     let backend = Backend::open(shared, caller, &service).await;
     let response = backend.as_ref().map(drop).map_err(|refusal| *refusal);
     debug!(peer = %caller, %service, ?response, "request for a service");
     let Ok(backend) = backend else { return timeout(TIMEOUT, stream.end_with(&response)).await? };
-    match has_frames {
-        true => timeout(TIMEOUT, stream.write(&(response, true))).await??,
-        false => timeout(TIMEOUT, stream.write(&response)).await??,
-    }
-    backend.join(End::quic(stream, has_frames, &shared.budget)).await
+    timeout(TIMEOUT, stream.write(&(response, true))).await??;
+    backend.join(End::framed(stream, &shared.budget)).await
 }
 
 /// Waits for the admission of `caller`, if `service` would refuse it now.

@@ -39,7 +39,7 @@ const RESET_DELAY: Duration = Duration::from_secs(5);
 pub(super) enum End {
     Tcp(Tcp),
     Framed(Box<Framed>),
-    /// A stream to a node or program of a release before 0.1.3.
+    /// A stream to a local program that has not moved to TCP.
     Bare(Box<Bare>),
 }
 
@@ -58,11 +58,12 @@ impl End {
         Tcp::new(stream).map(Self::Tcp)
     }
 
-    pub(super) fn quic(stream: QuicStream, has_frames: bool, budget: &Arc<Budget>) -> Self {
-        match has_frames {
-            true => Self::Framed(Framed::new(stream, budget).into()),
-            false => Self::Bare(Bare::new(stream, budget).into()),
-        }
+    pub(super) fn framed(stream: QuicStream, budget: &Arc<Budget>) -> Self {
+        Self::Framed(Framed::new(stream, budget).into())
+    }
+
+    pub(super) fn bare(stream: QuicStream) -> Self {
+        Self::Bare(Bare::new(stream).into())
     }
 
     /// Waits for data or the end of the input, and returns at most as much as `sink` takes now.
@@ -83,10 +84,8 @@ impl End {
 
     /// Records that the bytes of a read have left the node's buffers.
     async fn consume(&self, len: usize) {
-        match self {
-            Self::Tcp(_) => {}
-            Self::Framed(it) => it.consume(len).await,
-            Self::Bare(it) => it.consume(),
+        if let Self::Framed(it) = self {
+            it.consume(len).await;
         }
     }
 

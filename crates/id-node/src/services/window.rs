@@ -66,24 +66,15 @@ impl Budget {
 
 /// A part of the budget, which returns to it on drop.
 #[derive(Debug)]
-pub(super) struct Lease {
+struct Lease {
     budget: Arc<Budget>,
     len: usize,
     is_proven: bool,
 }
 
 impl Lease {
-    pub(super) fn empty(budget: &Arc<Budget>) -> Self {
+    fn empty(budget: &Arc<Budget>) -> Self {
         Self { budget: budget.clone(), len: 0, is_proven: true }
-    }
-
-    /// Returns a lease of `len` bytes, if they are free.
-    pub(super) fn of(budget: &Arc<Budget>, len: usize) -> Option<Self> {
-        let mut lease = Self::empty(budget);
-        (lease.available() >= len).then(|| {
-            lease.resize(len);
-            lease
-        })
     }
 
     /// Returns the bytes that no other lease has.

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{Health, Offer, Principal, ServiceName};
 
 /// The protocol between members. Each stream has a [`ServiceName`], a `Result<(), Refusal>` in
-/// response, and then the bytes of one TCP connection. These are in [frames](super::frame) if both
-/// messages have the [flag](decode_flagged).
+/// response, and then the bytes of one TCP connection. These are in [frames](super::frame). The
+/// request and an accepting response must have the [flag](decode_flagged).
 pub const MEMBER_ALPN: &[u8] = b"id/service/1";
 /// The protocol between a program and the node on its machine. The only stream has a
 /// [`Credential`], a [`Request`], and then [`Response`]s. The request's [flag](decode_flagged)
@@ -30,7 +30,7 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
     (body.len() <= MAX_MESSAGE_LEN).then(|| postcard::from_bytes(body).ok())?
 }
 
-/// Decodes a message and the flag after it, which releases before 0.1.3 neither send nor read.
+/// Decodes a message and the flag after it.
 pub fn decode_flagged<T: DeserializeOwned>(body: &[u8]) -> Option<(T, bool)> {
     let (message, rest) =
         (body.len() <= MAX_MESSAGE_LEN).then(|| postcard::take_from_bytes(body).ok())??;
@@ -135,9 +135,9 @@ pub enum Response {
     Handover(SocketAddr, [u8; 32]),
 }
 
-/// A response to [`Request::List`]. Earlier releases read only the [`Response`], and know no
-/// [`Health::Unreachable`], so the health and its reason follow it. The message's
-/// [flag](decode_flagged) marks an instance as [unchecked](super::unchecked).
+/// A response to [`Request::List`]. The [`Response`] cannot hold [`Health::Unreachable`], so the
+/// health and its reason follow it. The message's [flag](decode_flagged) marks an instance as
+/// [unchecked](super::unchecked).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed(
     Response,

@@ -1,4 +1,5 @@
-//! The end at a node or program of a release before 0.1.3: a QUIC stream without frames.
+//! The end at a local program that has not moved to TCP: a QUIC stream without frames. It is the
+//! only stream of its connection, so QUIC's flow control suffices.
 
 use std::{
     future::pending,
@@ -12,22 +13,16 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use iroh::endpoint::RecvStream;
-use tokio::{
-    io::AsyncReadExt,
-    sync::{Mutex, watch},
-    time::{sleep, timeout},
-};
+use tokio::{io::AsyncReadExt, sync::Mutex, time::sleep};
 
 use super::{RESET_DELAY, reset_error};
 use crate::services::{
-    carrier::{Carrier, STREAM_WINDOW},
+    carrier::Carrier,
     lock,
     stream::{QuicStream, Sender},
-    window::{Budget, Lease, MIN_WINDOW},
+    window::MIN_WINDOW,
 };
 
-/// Time after which a stream whose data is not taken counts as stalled. Origin: a guess.
-const STALLED_AFTER: Duration = Duration::from_millis(100);
 /// The time that a peer gets to read before a reset, besides two round trips. Origin: a guess.
 const READ_TIME: Duration = Duration::from_millis(100);
 
@@ -37,26 +32,18 @@ pub(in crate::services) struct Bare {
     recv: Mutex<RecvStream>,
     /// The bytes that were read, but not yet taken. Empty at the end of the input.
     pending: std::sync::Mutex<Bytes>,
-    /// Whether read bytes wait for their sink.
-    is_waiting: watch::Sender<bool>,
     is_finished: AtomicBool,
     carrier: Arc<Carrier>,
-    budget: Arc<Budget>,
 }
 
 impl Bare {
-    pub(super) fn new(
-        QuicStream { send, recv, carrier }: QuicStream,
-        budget: &Arc<Budget>,
-    ) -> Self {
+    pub(super) fn new(QuicStream { send, recv, carrier }: QuicStream) -> Self {
         Self {
             send: send.into(),
             recv: recv.into(),
             pending: std::sync::Mutex::default(),
-            is_waiting: watch::Sender::new(false),
             is_finished: false.into(),
             carrier,
-            budget: budget.clone(),
         }
     }
 
@@ -66,7 +53,6 @@ impl Bare {
             self.recv.lock().await.read_buf(&mut buffer).await?;
             *lock(&self.pending) = buffer.freeze();
         }
-        self.is_waiting.send_replace(!lock(&self.pending).is_empty());
         Ok(())
     }
 
@@ -74,10 +60,6 @@ impl Bare {
         let mut pending = lock(&self.pending);
         let len = pending.len().min(credit.unwrap_or(usize::MAX));
         Ok((len > 0).then(|| pending.split_to(len)))
-    }
-
-    pub(super) fn consume(&self) {
-        self.is_waiting.send_replace(false);
     }
 
     pub(super) async fn write(&self, bytes: Bytes) -> io::Result<()> {
@@ -99,25 +81,7 @@ impl Bare {
     }
 
     pub(super) async fn drive(&self) -> io::Error {
-        tokio::select! {
-            error = self.carrier.broken() => error,
-            error = self.cover_stall() => error,
-        }
-    }
-
-    /// Widens the connection's window once the stream stalls, so that its unread data does not block
-    /// the other streams. Never completes.
-    async fn cover_stall(&self) -> io::Error {
-        let mut is_waiting = self.is_waiting.subscribe();
-        loop {
-            let _ = is_waiting.wait_for(|it| *it).await;
-            if timeout(STALLED_AFTER, is_waiting.changed()).await.is_err()
-                && let Some(_lease) = Lease::of(&self.budget, STREAM_WINDOW as usize)
-            {
-                let _widening = self.carrier.widen();
-                return pending().await;
-            }
-        }
+        self.carrier.broken().await
     }
 
     /// Waits before the reset, which discards all that the peer has not read.

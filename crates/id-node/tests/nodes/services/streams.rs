@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use id_proto::services::{
     frame::Frame,
-    wire::{Credential, LOCAL_ALPN, MEMBER_ALPN, Refusal, Response, decode, encode},
+    wire::{Credential, LOCAL_ALPN, MEMBER_ALPN, Refusal, Request, Response, decode, encode},
 };
 use iroh::endpoint::{Connection, RecvStream, SendStream};
 use tokio::{
@@ -61,21 +61,19 @@ async fn forty_stalled_streams_block_no_other() {
 }
 
 #[tokio::test]
-async fn caller_without_frames_gets_a_bare_stream() {
-    const BARE: (&[u8], &[u8]) = (b"\0\x04\x03raw", &[0, 1, 0]);
+async fn program_without_a_handover_gets_a_bare_stream() {
     lab(async |lab| {
         let (backend, spec) = backend("raw").await;
         let host = Host::start(lab, &[spec], &[]).await;
-        let caller = Host::start(lab, &[], &[&host.node]).await;
-        let connection =
-            caller.node.endpoint().connect(addr(&host.node), MEMBER_ALPN).await.unwrap();
-        let mut stalled = Vec::new();
-        // These exceed the connection's initial window.
-        for _ in 0..6 {
-            stalled.push(open(&connection, &backend, BARE).await);
-        }
-        awaited("backpressure", join_all(stalled.iter_mut().map(|it| fill(&mut it.0)))).await;
-        let (mut send, mut recv, mut server) = open(&connection, &backend, BARE).await;
+        let Host { node, user, program, .. } = &Host::start(lab, &[], &[&host.node]).await;
+        let connection = program.connect(addr(node), LOCAL_ALPN).await.unwrap();
+        let (member, service) = (host.node.id().to_string(), "raw".parse().unwrap());
+        let request = [
+            encode(&Credential::new(user, program.id(), node.id())).unwrap(),
+            encode(&Request::Connect { member, service }).unwrap(),
+        ];
+        let (request, done) = (request.concat(), encode(&Response::Done).unwrap());
+        let (mut send, mut recv, mut server) = open(&connection, &backend, (&request, &done)).await;
         let exchange = async {
             send.write_all(b"ping").await.unwrap();
             send.finish().unwrap();
