@@ -351,8 +351,8 @@ impl<R> Trust<R> {
     }
 
     fn on_outcome(&mut self, outcome: Outcome, at: &Surroundings<'_, impl Peers>) {
-        let Outcome { job, result, is_legacy } = outcome;
-        let theirs = result.as_ref().ok().filter(|_| !is_legacy).map(|it| it.summary);
+        let Outcome { job, result } = outcome;
+        let theirs = result.as_ref().ok().map(|it| it.summary);
         let error = result.as_ref().err();
         let is_refusal = error.and_then(JoinRefusal::decode).is_some_and(JoinRefusal::is_permanent);
         let has_failed = error.is_some_and(|it| it.kind != FailKind::Unsupported);

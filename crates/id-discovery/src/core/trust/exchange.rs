@@ -4,7 +4,7 @@ use std::{collections::VecDeque, ops::ControlFlow};
 
 use id_client::{AskError, FailKind};
 use id_proto::{
-    Network, SyncRequest,
+    SyncRequest,
     iroh_base::{EndpointAddr, SecretKey},
     roster::{SignedRecord, SyncResponse},
 };
@@ -19,9 +19,6 @@ pub(crate) enum Call {
     Join(SignedRecord),
     /// `Sync`. The records that the roster contains need not be verified again.
     Sync(Box<SyncRequest>, Option<Roster>),
-    /// `Keyring`, with a proof for this network, and this node's version. Only a peer that predates
-    /// `Sync` gets it.
-    Keyring(Box<Network>, u64),
 }
 
 /// A finished exchange.
@@ -29,8 +26,6 @@ pub(crate) enum Call {
 pub(crate) struct Outcome {
     pub(super) job: Job,
     pub(super) result: Result<SyncResponse, AskError>,
-    /// Whether the peer predates `Sync`, so that the response has no summary.
-    pub(super) is_legacy: bool,
 }
 
 #[derive(Debug)]
@@ -40,7 +35,6 @@ pub(crate) struct Exchange {
     calls: VecDeque<(When, Call)>,
     /// The condition of the last call.
     last: When,
-    is_legacy: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,8 +44,6 @@ enum When {
     /// The peer has refused `Sync`. This node's lease has then lapsed in the peer's roster, and the
     /// secret has changed since.
     Refused,
-    /// The peer does not support `Sync`.
-    Unsupported,
 }
 
 impl Exchange {
@@ -70,11 +62,7 @@ impl Exchange {
                 false => calls.extend(joins.map(|it| (When::Refused, it))),
             }
         }
-        if job.is_pull() && secrets.roster().is_none() {
-            let call = |it: &Network| Call::Keyring(it.clone().into(), secrets.version());
-            calls.extend(secrets.wanted().all().map(|it| (When::Unsupported, call(it))));
-        }
-        Self { job, calls, last: When::Always, is_legacy: false }
+        Self { job, calls, last: When::Always }
     }
 
     pub(crate) fn peer(&mut self) -> &mut EndpointAddr {
@@ -94,9 +82,7 @@ impl Exchange {
         let Err(error) = &result else { return ControlFlow::Break(result) };
         let next = match (self.last, error.kind) {
             _ if self.calls.front().is_some_and(|it| it.0 == When::Always) => When::Always,
-            (When::Unsupported, FailKind::NotMember) => When::Unsupported,
-            (When::Unsupported, _) => return ControlFlow::Break(result),
-            (_, FailKind::Unsupported) => When::Unsupported,
+            (_, FailKind::Unsupported) => return ControlFlow::Break(result),
             (When::Refused, _) | (When::Always, FailKind::NotMember) => When::Refused,
             (When::Always, _) => return ControlFlow::Break(result),
         };
@@ -104,19 +90,22 @@ impl Exchange {
         let Some((_, call)) = at.and_then(|at| self.calls.remove(at)) else {
             return ControlFlow::Break(result);
         };
-        (self.last, self.is_legacy) = (next, next == When::Unsupported);
+        self.last = next;
         ControlFlow::Continue(call)
     }
 
     /// Ends the exchange, with its result or with the failure of its connection.
     pub(crate) fn end(self, result: Result<SyncResponse, AskError>) -> Outcome {
-        Outcome { job: self.job, result, is_legacy: self.is_legacy }
+        Outcome { job: self.job, result }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use id_proto::roster::{RosterId, RosterInvitation};
+    use id_proto::{
+        Network,
+        roster::{RosterId, RosterInvitation},
+    };
 
     use super::*;
     use crate::core::{
@@ -125,7 +114,7 @@ mod tests {
     };
 
     /// Returns the calls of a node without a roster, whose peer responds with `errors` in turn.
-    fn calls(has_invitation: bool, errors: &[FailKind]) -> (Vec<&'static str>, bool) {
+    fn calls(has_invitation: bool, errors: &[FailKind]) -> Vec<&'static str> {
         let (key, roster) = (SecretKey::from_bytes(&[1; 32]), RosterId([2; 32]));
         let mut admission =
             Admission { roster, topic: "office".into(), lease: None, offered: None };
@@ -148,23 +137,13 @@ mod tests {
         let name = |call| match call {
             Call::Join(_) => "join",
             Call::Sync(..) => "sync",
-            Call::Keyring(..) => "keyring",
         };
-        let names = [first].into_iter().chain(errors.iter().map_while(next)).map(name).collect();
-        (names, exchange.is_legacy)
+        [first].into_iter().chain(errors.iter().map_while(next)).map(name).collect()
     }
 
     #[test]
     fn node_off_the_roster_applies_first_and_once() {
-        assert_eq!(calls(true, &[FailKind::NotMember; 3]), (vec!["join", "sync"], false));
-        assert_eq!(calls(false, &[FailKind::NotMember; 3]), (vec!["sync"], false));
-    }
-
-    #[test]
-    fn earlier_release_is_asked_for_its_keyring_with_each_secret() {
-        use FailKind::{Busy, NotMember, Unsupported};
-        let all = (vec!["sync", "keyring", "keyring"], true);
-        assert_eq!(calls(false, &[Unsupported, NotMember, NotMember]), all);
-        assert_eq!(calls(false, &[Unsupported, Busy, NotMember]), (vec!["sync", "keyring"], true));
+        assert_eq!(calls(true, &[FailKind::NotMember; 3]), ["join", "sync"]);
+        assert_eq!(calls(false, &[FailKind::NotMember; 3]), ["sync"]);
     }
 }

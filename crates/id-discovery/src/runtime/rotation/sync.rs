@@ -3,7 +3,7 @@
 use std::{ops::ControlFlow, time::Duration};
 
 use id_client::{AskError, Client, FailKind, Session};
-use id_proto::{iroh_base::EndpointAddr, roster::SyncResponse};
+use id_proto::roster::SyncResponse;
 use iroh::Endpoint;
 use tokio::time::timeout;
 
@@ -20,9 +20,9 @@ pub(super) async fn perform(endpoint: Endpoint, mut exchange: Exchange) -> Outco
     let client = Client::new(endpoint).with_timeout(REQUEST_TIMEOUT);
     let peer = exchange.peer().clone();
     let result = async {
-        let (session, mut call) = (client.connect(peer.clone()).await?, exchange.begin());
+        let (session, mut call) = (client.connect(peer).await?, exchange.begin());
         loop {
-            match exchange.resume(make(call, &client, &session, &peer).await) {
+            match exchange.resume(make(call, &session).await) {
                 ControlFlow::Continue(next) => call = next,
                 ControlFlow::Break(result) => return result,
             }
@@ -33,23 +33,12 @@ pub(super) async fn perform(endpoint: Endpoint, mut exchange: Exchange) -> Outco
     exchange.end(result)
 }
 
-async fn make(
-    call: Call,
-    client: &Client,
-    session: &Session,
-    peer: &EndpointAddr,
-) -> Result<SyncResponse, AskError> {
+async fn make(call: Call, session: &Session) -> Result<SyncResponse, AskError> {
     match call {
         Call::Join(record) => session.join_roster(&record).await,
         Call::Sync(request, roster) => {
             let has = move |hash: &_| roster.as_ref().is_some_and(|it| it.contains(hash));
             session.sync_new_records(*request, has).await
-        }
-        Call::Keyring(network, version) => {
-            let session = client.clone().with_network(*network).connect(peer.clone()).await?;
-            let told = session.keyring(version).await?;
-            let (operators, keyrings) = (told.operators, told.keyring.into_iter().collect());
-            Ok(SyncResponse { operators, keyrings, ..SyncResponse::default() })
         }
     }
 }

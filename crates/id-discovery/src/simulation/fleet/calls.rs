@@ -44,7 +44,6 @@ impl<O: Observer> Fleet<O> {
                 let join = Change::Join(id, record.bytes().to_vec());
                 return self.handle(server, Input::Change(join, ticket));
             }
-            Call::Keyring(..) => unreachable!("all machines support `Sync`"),
         };
         self.schedule(caller, LATENCY, Event::Result(exchange, result));
     }

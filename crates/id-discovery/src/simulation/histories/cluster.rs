@@ -235,8 +235,8 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Serves an exchange, and hands the result to its caller. No host has a lease or predates
-    /// `Sync`, so there is one call.
+    /// Serves an exchange, and hands the result to its caller. No host has a lease, so there is
+    /// one call.
     fn complete(&mut self, id: Id, mut exchange: Exchange, has_arrived: bool) {
         let (caller, peer) = (self.key(id), self.id(&exchange.peer().id));
         let Call::Sync(request, _) = exchange.begin() else { panic!("an unexpected call") };
