@@ -44,7 +44,6 @@ use id_proto::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-pub(super) use self::node::Release;
 use self::{
     node::{Node, NodeParams},
     transport::{End, Faults, MAX_PTO},
@@ -206,12 +205,12 @@ impl Network {
     }
 
     /// Starts a node in a partition `group`, with `seeds` as its bootstrap peers.
-    pub(super) fn start(&mut self, release: Release, group: usize, seeds: &[Id]) -> Id {
+    pub(super) fn start(&mut self, group: usize, seeds: &[Id]) -> Id {
         let id = self.add_host(group);
         let seeds: Vec<_> = seeds.iter().map(|seed| self.nodes[*seed].key).collect();
         let clock_error = Duration::from_millis(self.rng.random_range(0..20_000));
         let params = NodeParams { started_at: self.now, clock_error, ..NodeParams::default() };
-        self.launch(id, release, params, &seeds);
+        self.launch(id, params, &seeds);
         id
     }
 
@@ -228,17 +227,17 @@ impl Network {
     }
 
     /// Starts or restarts the node of a host.
-    fn launch(&mut self, id: Id, release: Release, params: NodeParams, seeds: &[PublicKey]) {
+    fn launch(&mut self, id: Id, params: NodeParams, seeds: &[PublicKey]) {
         self.first_events[id] = self.n_sent + 1;
-        self.nodes[id] = Node::new(id, release, params, self);
+        self.nodes[id] = Node::new(id, params, self);
         self.with(id, |node, world| node.begin(seeds, world));
     }
 
     /// Starts `n` nodes, `gap` apart, with node 0 as their bootstrap peer.
-    pub(super) fn start_many(&mut self, n: usize, release: Release, gap: Duration) {
+    pub(super) fn start_many(&mut self, n: usize, gap: Duration) {
         for _ in 0..n {
             let seeds: &[Id] = if self.nodes.is_empty() { &[] } else { &[0] };
-            self.start(release, 0, seeds);
+            self.start(0, seeds);
             self.run_for(gap);
         }
     }

@@ -1,11 +1,9 @@
 //! A simulated node: its core, mesh and links.
 
-mod first_release;
 mod outputs;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    num::NonZeroU64,
     time::Duration,
 };
 
@@ -17,8 +15,7 @@ use id_proto::{
 use iroh_gossip::{TopicId, proto::PeerData};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use self::first_release::First;
-use super::{DIAL_TIMEOUT, Id, Message, Network, SimEvent, World};
+use super::{Id, Message, Network, SimEvent, World};
 use crate::{
     core::{
         AccessList, KeyringHint, Now, PeerEvent, View,
@@ -35,15 +32,6 @@ use crate::{
 
 /// The age at which the swarm closes a link to a non-neighbour.
 const LINK_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The release that a node runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Release {
-    /// The current code.
-    Current,
-    /// A model of commit 9d15a8b, which rejoins whenever it has fewer than three neighbours.
-    First,
-}
 
 pub(super) struct Node {
     pub(super) key: PublicKey,
@@ -96,7 +84,6 @@ pub(super) struct Reports {
 
 struct Inner {
     core: Core,
-    first: Option<First>,
     /// The node's topics, starting with that of the secret in use.
     topics: Vec<Topic>,
     is_earlier: bool,
@@ -117,17 +104,10 @@ struct Topic {
 }
 
 impl Topic {
-    fn new(
-        me: PublicKey,
-        keys: &NetworkKeys,
-        config: impl FnOnce(&mut mesh::Config),
-        rng: StdRng,
-        all: &Network,
-    ) -> Self {
+    fn new(me: PublicKey, keys: &NetworkKeys, rng: StdRng, all: &Network) -> Self {
         let id = keys.gossip_topic().into();
         let mut mesh = mesh::Config::new(id, all.is_private);
         mesh.max_retained = all.max_retained.unwrap_or(mesh.max_retained);
-        config(&mut mesh);
         let mesh =
             Mesh::new(me, PeerData::new(vec![1; 20]), mesh, rng, tokio::time::Instant::now());
         Self {
@@ -169,15 +149,12 @@ impl World<'_> {
 }
 
 impl Node {
-    pub(super) fn new(id: Id, release: Release, params: NodeParams, all: &mut Network) -> Self {
+    pub(super) fn new(id: Id, params: NodeParams, all: &mut Network) -> Self {
         let (key, group, seed) = (super::key(id), all.nodes[id].group, all.rng.random());
         let network = &params.keys.clone().unwrap_or(all.keys.clone());
         let (facts, now) = (params.facts(), params.clock(all.now));
         let NodeParams { started_at, clock_error, access, .. } = params;
-        let mut config = MembershipConfig { access, ..MembershipConfig::new(network) };
-        if release == Release::First {
-            config.max_received_per_sec = NonZeroU64::new(100).expect("not zero");
-        }
+        let config = MembershipConfig { access, ..MembershipConfig::new(network) };
         let id = key.public();
         let mut membership = Membership::start(key, config, facts, params.seq_floor, now);
         membership.begin_with_tags(params.tags, now);
@@ -185,14 +162,10 @@ impl Node {
         membership.remember(params.remembered, now);
         membership.begin_with_known(params.known, all.is_private, now);
         let mut rng = StdRng::seed_from_u64(seed);
-        let first = (release == Release::First).then(|| First::new(rng.random()));
         let core = Core::new(membership, network.clone(), rng.random(), now.mono);
-        let config =
-            |it: &mut mesh::Config| it.max_retained *= usize::from(release != Release::First);
         let inner = Inner {
             core,
-            first,
-            topics: vec![Topic::new(id, network, config, rng, all)],
+            topics: vec![Topic::new(id, network, rng, all)],
             is_earlier: params.is_earlier,
             started_at,
             clock_error,
@@ -250,10 +223,6 @@ impl Node {
         self.inner().core.membership()
     }
 
-    pub(super) fn release(&self) -> Release {
-        if self.inner().first.is_some() { Release::First } else { Release::Current }
-    }
-
     pub(super) fn view(&mut self) -> View {
         self.inner.as_mut().expect("not a placeholder").core.view()
     }
@@ -276,10 +245,6 @@ impl Node {
 
     pub(super) fn begin(&mut self, seeds: &[PublicKey], world: &mut World<'_>) {
         self.gossip(mesh::Input::Join(Vec::new()), world);
-        if self.inner().first.is_some() {
-            self.gossip(mesh::Input::Join(seeds.to_vec()), world);
-            return self.step(Input::Tick, world);
-        }
         self.set_seeds(seeds, world);
     }
 
@@ -331,14 +296,7 @@ impl Node {
             SimEvent::Message { from, link, message } if world.link_age(from, link).is_some() => {
                 let Some(topic) = self.topic(world) else { return };
                 let rules = FrameRules { topic: topic.id, max_len: usize::MAX };
-                let frame = match wire::decode(rules, &message).expect("valid frame").0 {
-                    // The first release tries every introduced peer, and ignores notices.
-                    InboundFrame::ShuffleReply(it) if self.inner().first.is_some() => {
-                        InboundFrame::Message(it)
-                    }
-                    InboundFrame::Notice(_) if self.inner().first.is_some() => return,
-                    frame => frame,
-                };
+                let frame = wire::decode(rules, &message).expect("valid frame").0;
                 self.on_frame(world.key(from), frame, world);
             }
             SimEvent::Message { .. } => {}
@@ -401,9 +359,7 @@ impl Node {
             SimEvent::Probed { peer, answer } => {
                 let is_alive = world.network.nodes[peer].is_alive;
                 let answer = answer.and_then(|it| is_alive.then_some(it).ok_or(FailKind::Timeout));
-                let (peer, is_reachable) = (world.key(peer), answer.is_ok());
-                self.step(Input::Probed { peer, answer }, world);
-                self.first_release_on_probed(peer, is_reachable, world);
+                self.step(Input::Probed { peer: world.key(peer), answer }, world);
             }
             SimEvent::Synced { with, response } => self.on_synced(world.key(with), response, world),
             SimEvent::Tags { request, until } => self.on_tags(request, until, world),
@@ -443,7 +399,7 @@ impl Node {
     fn on_link_ended(&mut self, peer: Id, world: &mut World<'_>) {
         self.links.open.remove(&world.link(peer));
         let peer = world.key(peer);
-        if self.inner().first.is_none() && self.is_neighbour(&peer, world) {
+        if self.is_neighbour(&peer, world) {
             self.step(Input::LinkLost(peer), world);
         }
         self.gossip(mesh::Input::Disconnected(peer), world);
@@ -481,14 +437,12 @@ impl Node {
             now,
         );
         self.perform_all(effects, world);
-        self.first_release_search(world);
         self.schedule_tick(world);
     }
 
     fn schedule_tick(&mut self, world: &mut World<'_>) {
         let inner = self.inner.as_mut().expect("not a placeholder");
-        let first = inner.first.as_ref().and_then(|first| first.backoff.due());
-        let due = inner.core.next_deadline().min(first.unwrap_or(Duration::MAX)) + inner.started_at;
+        let due = inner.core.next_deadline() + inner.started_at;
         if due < inner.ticks_at {
             inner.ticks_at = due.max(world.now());
             world.schedule(due.saturating_sub(world.now()), SimEvent::Tick);

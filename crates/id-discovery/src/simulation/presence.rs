@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Id, Network, Release, World};
+use super::{Id, Network, World};
 use crate::core::{Peer, PeerEvent};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ impl Network {
     /// Returns a converged network that records application events.
     pub(super) fn settled(seed: u64, n: usize) -> Self {
         let mut network = Self::new(seed);
-        network.start_many(n, Release::Current, Duration::from_millis(50));
+        network.start_many(n, Duration::from_millis(50));
         assert!(network.time_to_converge(MINUTE).is_some());
         network.run_for(MINUTE);
         network.events = Some(Vec::new());

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{Id, Network, Release, SimEvent, tests::report};
+use super::{Id, Network, SimEvent, tests::report};
 
 /// The shortest time for which a node is throttled. Origin: Linux's default period.
 const PERIOD: Duration = Duration::from_millis(100);
@@ -40,12 +40,12 @@ fn join_of_a_large_network_takes_about_one_broadcast() {
     const N: u64 = 30;
     for gap in [100, 1500].map(Duration::from_millis) {
         let mut network = Network::new(1);
-        network.start_many(24, Release::Current, gap);
+        network.start_many(24, gap);
         network.run_for(Duration::from_secs(45));
         let totals =
             |it: &Network| [it.total("announced"), it.total("syncs"), it.counts.connections];
         let before = totals(&network);
-        network.start_many(N as usize, Release::Current, gap);
+        network.start_many(N as usize, gap);
         assert!(network.time_to_converge(Duration::from_secs(10)).is_some());
         network.run_for(Duration::from_secs(10));
         let [announced, syncs, connections] =

@@ -5,7 +5,7 @@ use std::time::Duration;
 use id_proto::{IdRange, ReconcileRequest, RpcRequest, iroh_base::PublicKey};
 use rand::RngExt;
 
-use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, Release, SimEvent, World, node::Node};
+use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, SimEvent, World, node::Node};
 use crate::core::{
     membership::SyncEnd,
     overlay::Input,
@@ -35,10 +35,6 @@ impl Node {
             return world.schedule(DIAL_TIMEOUT, SimEvent::Synced { with, response: None });
         };
         let (tag, mut reconciler) = self.members().reconciler(world.network.rng.random());
-        if self.release() == Release::First || world.network.nodes[with].release() == Release::First
-        {
-            reconciler.on_unsupported();
-        }
         let now = world.network.nodes[with].clock(world).mono;
         let view = std::sync::Arc::new(world.network.nodes[with].view());
         let (view, mut response) =
@@ -115,7 +111,7 @@ fn halves_of_90_nodes_merge_within_a_minute() {
     let mut network = Network::new(1);
     for id in 0..2 * N {
         let seeds = [id / N * N, 0];
-        network.start(Release::Current, id / N, &seeds[usize::from(id == N)..][..id.min(1)]);
+        network.start(id / N, &seeds[usize::from(id == N)..][..id.min(1)]);
         network.run_for(SECOND / 20);
     }
     network.run_for(70 * SECOND);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use id_proto::{Tags, limits::MAX_TAGS_LEN};
 
-use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, Release, SimEvent, World, node::Node};
+use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, SimEvent, World, node::Node};
 use crate::core::{
     membership::{SyncEnd, TagRequest},
     overlay::Input,
@@ -34,9 +34,6 @@ impl Node {
         let Some(until) = until.filter(|_| world.is_alive(&request.source)) else {
             return self.step(Input::TagRequestEnded(id, SyncEnd::Failed), world);
         };
-        if world.network.nodes[source].release() == Release::First {
-            return self.step(Input::TagRequestEnded(id, SyncEnd::NoSource), world);
-        }
         let (view, mut sets) = (world.network.nodes[source].view(), Vec::new());
         request.wanted.retain(|(author, digest)| {
             view.tag_set(author, *digest).inspect(|set| sets.push((*set).clone())).is_none()
@@ -57,11 +54,9 @@ impl Network {
         self.with(id, |node, world| node.step(Input::Tags(tags), world));
     }
 
-    /// Returns the `version` tag of `author` at each other node of the current release, if it has a
-    /// whole set.
+    /// Returns the `version` tag of `author` at each other node, if it has a whole set.
     fn versions(&self, author: Id) -> Vec<Option<u32>> {
-        let others =
-            self.alive().filter(|(id, it)| *id != author && it.release() == Release::Current);
+        let others = self.alive().filter(|(id, _)| *id != author);
         let version = |node: &Node| {
             let announcement = &node.members().entry(&self.nodes[author].key)?.announcement;
             announcement.tag("padding").and(announcement.tag("version")?.parse().ok())
@@ -92,7 +87,7 @@ fn largest_tags_add_under_a_tenth_to_traffic_at_rest() {
     let at_rest = |has_tags: bool| {
         let mut network = Network::new(1);
         for id in 0..N {
-            network.start(Release::Current, 0, &[0][..id.min(1)]);
+            network.start(0, &[0][..id.min(1)]);
             if has_tags {
                 network.set_tags(id, largest(id, 1));
             }
@@ -150,22 +145,11 @@ fn sets_reach_nodes_that_cannot_dial_the_author() {
 }
 
 #[test]
-fn sets_bypass_neighbours_of_an_earlier_release() {
-    let mut network = Network::new(1);
-    network.start_many(16, Release::First, SECOND / 10);
-    network.start_many(4, Release::Current, SECOND / 10);
-    network.run_for(60 * SECOND);
-    (16..20).for_each(|id| network.set_tags(id, largest(id, 1)));
-    network.run_for(3 * SECOND);
-    assert!((16..20).all(|id| network.all_have(id, 1)));
-}
-
-#[test]
 fn joiner_has_all_sets_once_it_has_joined() {
     let mut network = Network::settled(1, 20);
     (0..20).for_each(|id| network.set_tags(id, largest(id, 1)));
     network.run_for(10 * SECOND);
-    let joiner = network.start(Release::Current, 0, &[0]);
+    let joiner = network.start(0, &[0]);
     let has_joined = (0..100).any(|_| {
         network.run_for(SECOND / 100);
         network.nodes[joiner].has_joined()

@@ -22,28 +22,23 @@ pub(super) fn report(line: &str) {
 }
 
 /// Returns a converged network.
-fn converged(seed: u64, n: usize, release: Release) -> Network {
+fn converged(seed: u64, n: usize) -> Network {
     let mut network = Network::new(seed);
-    network.start_many(n, release, Duration::from_millis(50));
+    network.start_many(n, Duration::from_millis(50));
     assert!(network.time_to_converge(MINUTE).is_some(), "{} wrong entries", network.n_wrong());
     network
 }
 
-/// In the first release each join triggered further joins, without end on busy machines.
+/// A join must not trigger further joins, which would never end on busy machines.
 #[test]
 #[ignore = "long"]
-fn joins_cascade_only_in_first_release() {
-    let after_start = |release| {
-        let mut network = Network::new(1);
-        network.start_many(100, release, Duration::from_millis(10));
-        assert!(network.time_to_converge(MINUTE).is_some());
-        network.run_for(secs(30));
-        (network.counts().neighbours_up / 100, network)
-    };
-    let ((first, _), (current, mut network)) =
-        (after_start(Release::First), after_start(Release::Current));
-    report(&format!("new neighbours of each of 100 nodes until they settle: {first}; {current}"));
-    assert!(first > 20, "the cascade was not reproduced: {first}");
+fn joins_do_not_cascade() {
+    let mut network = Network::new(1);
+    network.start_many(100, Duration::from_millis(10));
+    assert!(network.time_to_converge(MINUTE).is_some());
+    network.run_for(secs(30));
+    let current = network.counts().neighbours_up / 100;
+    report(&format!("new neighbours of each of 100 nodes until they settle: {current}"));
     assert!(current < 10, "each slot is filled twice at most: {current}");
     // Nodes that joined with a partial table have promised an early second announcement.
     network.run_for(10 * MINUTE);
@@ -65,7 +60,7 @@ fn sequential_joins_of_300_nodes_converge_and_settle() {
 
 fn join_and_settle(n: usize) {
     let mut network = Network::new(2);
-    network.start_many(n, Release::Current, Duration::from_millis(50));
+    network.start_many(n, Duration::from_millis(50));
     let took = network.time_to_converge(MINUTE);
     let degrees = network.degrees();
     report(&format!("{n} nodes: agreed {took:?} after the last start; neighbours {degrees:?}"));
@@ -80,7 +75,7 @@ fn join_and_settle(n: usize) {
 /// Round trips take up to 80 ms, which is as long as iroh-gossip waits before it requests a copy.
 #[test]
 fn broadcasts_arrive_about_once() {
-    let mut network = converged(3, 40, Release::Current);
+    let mut network = converged(3, 40);
     network.run_for(MINUTE);
     let (copies, deliveries) = (network.counts().copies, network.counts().deliveries);
     // One announcement interval.
@@ -100,7 +95,7 @@ fn simultaneous_starts_settle() {
         let mut network = Network::new(seed);
         for id in 0..n {
             let seeds: Vec<_> = (0..id.min(5)).collect();
-            network.start(Release::Current, 0, &seeds);
+            network.start(0, &seeds);
         }
         assert!(network.time_to_converge(MINUTE).is_some(), "{} wrong entries", network.n_wrong());
         network.run_for(secs(30));
@@ -123,7 +118,7 @@ fn crash_among_100_nodes_is_detected_within_seconds() {
 
 fn crash_one_by_one(networks: &[usize]) {
     for &n in networks {
-        let mut network = converged(9, n, Release::Current);
+        let mut network = converged(9, n);
         network.run_for(MINUTE);
         let mut crash = |id| {
             network.kill(id);
@@ -143,7 +138,7 @@ fn crash_one_by_one(networks: &[usize]) {
 fn crash_in_small_network_is_detected_within_6s() {
     for n in [3, 4] {
         let crash = |seed| {
-            let mut network = converged(seed, n, Release::Current);
+            let mut network = converged(seed, n);
             network.run_for(MINUTE);
             network.kill(1);
             network.time_to_converge(MINUTE).unwrap()
@@ -174,7 +169,7 @@ fn mass_crash_is_detected_within_15s_for_60_seeds() {
 fn crash_a_third(seeds: RangeInclusive<u64>) {
     let mut took = Vec::new();
     for seed in seeds {
-        let mut network = converged(seed, 30, Release::Current);
+        let mut network = converged(seed, 30);
         network.run_for(MINUTE);
         let limit = if are_linked(&network, 10..30) { secs(15) } else { secs(22) };
         (0..10).for_each(|id| network.kill(id));
@@ -209,7 +204,7 @@ fn sustained_packet_loss_removes_no_live_peer() {
 
 fn lose_packets(cases: &[(u64, usize, f64, Duration)]) {
     for &(seed, n, loss, time) in cases {
-        let mut network = converged(seed, n, Release::Current);
+        let mut network = converged(seed, n);
         network.run_for(MINUTE);
         network.loss = loss;
         network.run_for(time);
@@ -232,7 +227,7 @@ fn node_reachable_by_one_peer_stays_listed_for_10_seeds() {
 
 fn isolate_one(seeds: RangeInclusive<u64>, time: Duration) {
     for seed in seeds {
-        let mut network = converged(seed, 30, Release::Current);
+        let mut network = converged(seed, 30);
         network.run_for(MINUTE);
         // Node 7 loses its neighbours, and has to find node 3.
         network.isolate(7, 3);
@@ -247,7 +242,7 @@ fn isolate_one(seeds: RangeInclusive<u64>, time: Duration) {
 /// An isolated node cannot tell which peers are dead.
 #[test]
 fn isolated_node_keeps_table_while_majority_removes_it() {
-    let mut network = converged(10, 8, Release::Current);
+    let mut network = converged(10, 8);
     network.run_for(MINUTE);
     // Five stay together, and three are isolated.
     network.partition(|id| id.saturating_sub(4));
@@ -261,9 +256,9 @@ fn isolated_node_keeps_table_while_majority_removes_it() {
 
 #[test]
 fn join_and_leave_converge_within_1s() {
-    let mut network = converged(11, 30, Release::Current);
+    let mut network = converged(11, 30);
     network.run_for(MINUTE);
-    network.start(Release::Current, 0, &[7]);
+    network.start(0, &[7]);
     let joined = network.time_to_converge(secs(10));
     assert!(joined.is_some_and(|took| took <= secs(1)), "{joined:?}");
     network.run_for(MINUTE);
@@ -276,7 +271,7 @@ fn join_and_leave_converge_within_1s() {
 #[test]
 fn reconnecting_to_dead_node_costs_few_dials() {
     for n in [6, 12] {
-        let mut network = converged(12, n, Release::Current);
+        let mut network = converged(12, n);
         network.kill(n / 2);
         network.run_for(5 * MINUTE);
         let before = network.total("probes_failed");
@@ -294,7 +289,7 @@ fn separate_groups(seed: u64, n: usize) -> Network {
         let (group, first) = (id / n, id / n * n);
         let seeds = [first, 0];
         let seeds = if id % n == 0 { &seeds[1..] } else { &seeds[..] };
-        network.start(Release::Current, group, if id == 0 { &[] } else { seeds });
+        network.start(group, if id == 0 { &[] } else { seeds });
         network.run_for(Duration::from_millis(200));
     }
     network
@@ -336,7 +331,7 @@ fn long_partition_heals_within_a_minute() {
 
 fn check_healing(cases: &[(u64, usize, Duration)]) {
     for &(seed, n, cut) in cases {
-        let mut network = converged(seed, n, Release::Current);
+        let mut network = converged(seed, n);
         network.forget_seeds();
         if cut > 60 * MINUTE {
             // Polls of the failure detector take most of the simulation's time, and a long failure
@@ -355,25 +350,8 @@ fn check_healing(cases: &[(u64, usize, Duration)]) {
 
 #[test]
 #[ignore = "long"]
-fn mixed_releases_converge_without_false_removals() {
-    let mut network = Network::new(5);
-    for id in 0..60 {
-        let release = if id % 2 == 0 { Release::First } else { Release::Current };
-        network.start(release, 0, if id == 0 { &[] } else { &[0] });
-        network.run_for(Duration::from_millis(100));
-    }
-    assert!(network.time_to_converge(MINUTE).is_some());
-    network.run_for(5 * MINUTE);
-    let rest = network.measure(MINUTE);
-    report(&format!("30 nodes of each release: {rest:?}"));
-    assert!(network.time_to_converge(secs(10)).is_some());
-    assert_eq!(network.counts().false_removals, 0);
-}
-
-#[test]
-#[ignore = "long"]
 fn churn_leaves_no_live_peer_missing() {
-    let mut network = converged(6, 100, Release::Current);
+    let mut network = converged(6, 100);
     network.run_for(MINUTE);
     let (mut killed, minutes) = (0, 5);
     for _ in 0..minutes {
@@ -383,7 +361,7 @@ fn churn_leaves_no_live_peer_missing() {
         killed += 2;
         for _ in 0..2 {
             let seed = network.n_started() - 1;
-            network.start(Release::Current, 0, &[seed]);
+            network.start(0, &[seed]);
         }
         network.run_for(MINUTE);
     }
@@ -397,7 +375,7 @@ fn churn_leaves_no_live_peer_missing() {
 fn joins_converge_with_10_percent_loss() {
     let mut network = Network::new(7);
     network.loss = 0.1;
-    network.start_many(50, Release::Current, Duration::from_millis(100));
+    network.start_many(50, Duration::from_millis(100));
     let took = network.time_to_converge(MINUTE);
     assert!(took.is_some_and(|took| took <= secs(10)), "{took:?}");
 }
@@ -405,7 +383,7 @@ fn joins_converge_with_10_percent_loss() {
 #[test]
 fn same_seed_gives_same_history() {
     let history = |seed| {
-        let mut network = converged(seed, 20, Release::Current);
+        let mut network = converged(seed, 20);
         network.run_for(MINUTE);
         format!("{:?} {:?}", network.counts(), network.degrees())
     };
@@ -422,7 +400,7 @@ fn any_number_by_hand() {
     let (n, seed) = (number("N", 1_000), number("SEED", 1) as u64);
     let started = std::time::Instant::now();
     let mut network = Network::new(seed);
-    network.start_many(n, Release::Current, Duration::from_millis(50));
+    network.start_many(n, Duration::from_millis(50));
     let took = network.time_to_converge(secs(100));
     let (wrong, degrees) = (network.n_wrong(), network.degrees());
     report(&format!("{n} nodes: agreed {took:?}, {wrong} wrong, neighbours {degrees:?}"));
@@ -436,7 +414,7 @@ fn any_number_by_hand() {
     let mut crash = |id| {
         network.kill(id);
         let took = network.time_to_converge(MINUTE);
-        network.start(Release::Current, 0, &[0]);
+        network.start(0, &[0]);
         network.run_for(secs(3));
         took.unwrap_or(MINUTE)
     };

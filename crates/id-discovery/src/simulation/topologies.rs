@@ -8,7 +8,7 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use id_harness::topology::{Gateway, Host, Site, Topology};
 
-use super::{Id, Network, Release, tests::report};
+use super::{Id, Network, tests::report};
 use crate::core::overlay::{Input, Source};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ impl Network {
         self.undialable = pairs.filter(|(from, to)| !topology.can_dial(*from, *to)).collect();
         self.events = Some(Vec::new());
         for new in 0..n {
-            self.start(Release::Current, 0, &[]);
+            self.start(0, &[]);
             for (id, host) in topology.hosts[..=new].iter().enumerate() {
                 if id == new || host.bootstrap.contains(&new) {
                     let running = host.bootstrap.iter().filter_map(|seed| self.nodes.get(*seed));
@@ -207,13 +207,13 @@ fn spoke_past_the_limit_backs_off_and_both_ends_report_it() {
 fn simultaneous_starters_join_only_with_full_table() {
     for seed in 1..=20 {
         let mut network = Network::new(seed);
-        network.start_many(4, Release::Current, SECOND);
+        network.start_many(4, SECOND);
         network.run_for(MINUTE);
         let find = |network: &mut Network, id: Id, peer: Id| {
             let found = Input::Found { peer: network.nodes[peer].key.into(), source: Source::Mdns };
             network.with(id, |node, world| node.step(found, world));
         };
-        let new = [(); 2].map(|()| network.start(Release::Current, 0, &[]));
+        let new = [(); 2].map(|()| network.start(0, &[]));
         find(&mut network, new[0], new[1]);
         network.events = Some(Vec::new());
         for millis in (0..1000).step_by(10) {

@@ -18,7 +18,7 @@ use crate::{
         },
     },
     gossip::Notice,
-    simulation::{Id, Network, NodeParams, Release, stand_ins::Disk},
+    simulation::{Id, Network, NodeParams, stand_ins::Disk},
 };
 
 /// The number of saved peers through which a restarted node joins.
@@ -96,7 +96,7 @@ impl Host {
         );
         let params = NodeParams { keys: Some(keys), access, seq_floor, ..self.params.clone() };
         let seeds: Vec<_> = self.bootstrap.iter().map(|peer| peer.id).collect();
-        network.launch(self.id, Release::Current, params, &seeds);
+        network.launch(self.id, params, &seeds);
         self.step(Input::Restrict(restrictions.into()), network);
         self.step(Input::AccessChanged(Arc::default()), network);
         if self.is_patient {

@@ -5,10 +5,7 @@ use iroh_gossip::api::Event as TopicEvent;
 
 use super::Node;
 use super::Topic;
-use crate::core::{
-    membership::TopicPlan,
-    overlay::{Priority, TopicOutput},
-};
+use crate::core::{membership::TopicPlan, overlay::TopicOutput};
 use crate::{
     core::{
         KeyringHint,
@@ -23,7 +20,6 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 impl Node {
     pub(super) fn perform_all(&mut self, outputs: Vec<Output>, world: &mut World<'_>) {
-        let is_first = self.inner().first.is_some();
         let mut poll = None;
         for output in outputs {
             world.trace(&output);
@@ -46,8 +42,6 @@ impl Node {
                     self.in_topic(tag, world, |node, world| node.perform_in(output, world))
                 }
                 Output::Topics(plans) => self.set_topics(&plans, world),
-                // The first release has neither a failure detector nor tag sets.
-                Output::PollLinks(_) | Output::RequestTags(_) if is_first => {}
                 Output::RequestTags(request) => world.request_tags(request),
                 Output::GraftAll => self
                     .in_each_topic(world, |node, world| node.gossip(mesh::Input::GraftAll, world)),
@@ -73,15 +67,10 @@ impl Node {
     }
 
     fn perform_in(&mut self, output: TopicOutput, world: &mut World<'_>) {
-        let (is_first, is_earlier) = (self.inner().first.is_some(), self.inner().is_earlier);
+        let is_earlier = self.inner().is_earlier;
         let input = match output {
             TopicOutput::Broadcast(bytes) => mesh::Input::Broadcast(bytes),
             TopicOutput::Join(peer) => mesh::Input::Join(vec![peer]),
-            // The first release sends no `Neighbor` requests of its own, and joins instead.
-            TopicOutput::RequestNeighbour(peer, Priority::High) if is_first => {
-                mesh::Input::Join(vec![peer])
-            }
-            TopicOutput::RequestNeighbour(..) if is_first => return,
             TopicOutput::RequestNeighbour(peer, priority) => {
                 mesh::Input::RequestNeighbour(peer, priority)
             }
@@ -110,7 +99,7 @@ impl Node {
             self.in_topic(plan.network.tag(), world, |node, world| {
                 if node.topic(world).is_none() {
                     let rng = StdRng::seed_from_u64(world.network.rng.random());
-                    let topic = Topic::new(node.key, &plan.network, |_| (), rng, world.network);
+                    let topic = Topic::new(node.key, &plan.network, rng, world.network);
                     node.inner.as_mut().expect("not a placeholder").topics.push(topic);
                     node.gossip(mesh::Input::Join(Vec::new()), world);
                 }
@@ -135,14 +124,13 @@ impl Node {
     /// Passes an input to the mesh, and performs its outputs. Events are handled last, because the
     /// real actor receives them only after the frames have been sent.
     pub(super) fn gossip(&mut self, input: mesh::Input, world: &mut World<'_>) {
-        let (is_first, is_earlier) = (self.inner().first.is_some(), self.inner().is_earlier);
+        let is_earlier = self.inner().is_earlier;
         let Some(topic) = self.topic(world) else { return };
         let mut outputs = topic.mesh.handle(input, world.now());
         outputs.sort_by_key(|it| matches!(it, mesh::Output::Event(_)));
         for output in outputs {
             match output {
                 mesh::Output::Send(peer, message) => self.send(peer, message, world),
-                mesh::Output::Schedule(_, mesh::Timer::Notices) if is_first => {}
                 mesh::Output::Schedule(delay, timer) => {
                     world.schedule(delay, SimEvent::Timer(timer))
                 }
@@ -189,9 +177,6 @@ impl Node {
                 self.step(Input::NeighbourDown(peer), world);
             }
             TopicEvent::Lagged => {}
-            // The first release ignores suspicions and retractions.
-            TopicEvent::Received(it)
-                if self.inner().first.is_some() && it.content.first() >= Some(&2) => {}
             TopicEvent::Received(it) => {
                 world.counts().deliveries += 1;
                 self.step(Input::Gossip { message: &it.content, from: it.delivered_from }, world);
@@ -217,8 +202,7 @@ impl Node {
             return world.send(peer, *link, message);
         }
         let is_neighbour = self.members().is_linked_in(world.network.topic, &world.key(peer));
-        if self.inner().first.is_none()
-            && !is_neighbour
+        if !is_neighbour
             && !self.links.waiting.contains_key(&world.link(peer))
             && wire::is_plumtree(&message)
         {
