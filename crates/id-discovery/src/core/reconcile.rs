@@ -90,11 +90,6 @@ impl Reconciler {
         has_ranges.then_some(Request::Ranges(RangeQuery { salt: self.salt, compare, list }))
     }
 
-    /// Records that the server does not support `Reconcile`.
-    pub(crate) fn on_unsupported(&mut self) {
-        self.needs_table = true;
-    }
-
     /// Interprets the next item of the current response.
     pub(crate) fn on_item(&mut self, item: &[u8]) -> Item {
         let Some(range) = self.awaited.pop_front() else { return Item::Entry };

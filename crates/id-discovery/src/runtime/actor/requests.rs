@@ -254,13 +254,7 @@ async fn fetch(
             }
         };
         while let Some(page) = pages.next().await {
-            let page = match page {
-                Err(error) if error.kind == FailKind::Unsupported && request != Request::Table => {
-                    reconciler.on_unsupported();
-                    break;
-                }
-                page => page?,
-            };
+            let page = page?;
             let (mut matching, mut entries) = (Vec::new(), Vec::new());
             for item in page.items().filter_map(Result::ok) {
                 match reconciler.on_item(item) {

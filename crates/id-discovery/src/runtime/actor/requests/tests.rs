@@ -93,12 +93,11 @@ async fn sync_transfers_little_more_than_the_difference() {
     here.close().await;
 }
 
-/// A model of an earlier release. It serves one entry for `ListPeers`, and refuses all other
-/// requests as unsupported.
+/// A server that has one entry for `ListPeers`, and refuses all other requests as unsupported.
 #[derive(Debug)]
-struct EarlierRelease(SignedAnnouncement);
+struct MinimalServer(SignedAnnouncement);
 
-impl ProtocolHandler for EarlierRelease {
+impl ProtocolHandler for MinimalServer {
     async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
         while let Ok((send, mut recv)) = connection.accept_bi().await {
             let request = read_frame(&mut recv, MAX_REQUEST_LEN).await.unwrap().unwrap();
@@ -118,13 +117,15 @@ impl ProtocolHandler for EarlierRelease {
 }
 
 #[tokio::test]
-async fn sync_lists_the_table_of_an_earlier_release() {
+async fn minimal_server_is_a_source_only_for_small_tables() {
     let (here, there) = pair().await;
-    let server = EarlierRelease(announcement(there.secret_key()));
+    let server = MinimalServer(announcement(there.secret_key()));
     let router = Router::builder(there.clone()).accept(META_ALPN, server).spawn();
-    let (outcome, authors) = sync_from(&here, there.id(), &peers(20)).await;
+    let (outcome, authors) = sync_from(&here, there.id(), &peers(2)).await;
     assert!(matches!(outcome, Outcome::Synced { end: SyncEnd::Complete, .. }), "{outcome:?}");
     assert_eq!(authors, [there.id()].into());
+    let (outcome, _) = sync_from(&here, there.id(), &peers(20)).await;
+    assert!(matches!(outcome, Outcome::Synced { end: SyncEnd::NoSource, .. }), "{outcome:?}");
     router.shutdown().await.unwrap();
     here.close().await;
 }
