@@ -1,7 +1,7 @@
 //! Messages between two neighbours that iroh-gossip's protocol lacks.
 //!
-//! A notice follows an empty `IHave` in the same frame. iroh-gossip and earlier releases ignore
-//! trailing bytes, and this release ignores variants that it doesn't know.
+//! A notice follows an empty `IHave` in the same frame. iroh-gossip ignores trailing bytes, and a
+//! node ignores variants that it doesn't know.
 
 use std::net::SocketAddr;
 
@@ -19,8 +19,6 @@ pub(super) const MAX_REFERRALS: usize = 3;
 /// Maximum number of bytes that are decoded for a notice other than a roster update. Origin: this
 /// is the length of the longest referral.
 const MAX_LEN: usize = 2 + MAX_REFERRALS * PublicKey::LENGTH;
-/// The first byte of [`Notice::Digest`], whose last byte releases up to 0.1.5 do not send.
-const DIGEST: u8 = 5;
 /// The first byte of [`Notice::Roster`], which may fill its frame.
 const ROSTER: u8 = 7;
 /// The rate-limit cost of a notice that goes into a queue shared by all neighbours. A neighbour
@@ -78,8 +76,7 @@ impl Notice {
         let bytes = frame.strip_prefix(&PING)?;
         let len =
             if bytes.first() == Some(&ROSTER) { bytes.len() } else { bytes.len().min(MAX_LEN) };
-        let padded = (bytes.first() == Some(&DIGEST)).then(|| [&bytes[..len], &[0]].concat());
-        let notice = postcard::from_bytes(padded.as_deref().unwrap_or(&bytes[..len])).ok();
+        let notice = postcard::from_bytes(&bytes[..len]).ok();
         notice.filter(|it| !matches!(it, Self::Roster(it) if it.records.len() > MAX_RECORDS))
     }
 }
@@ -134,14 +131,13 @@ mod tests {
     }
 
     #[test]
-    fn digest_is_read_with_and_without_its_coverage() {
-        let released = [1, 3, 0, DIGEST, 7, 0xac, 2, 1];
-        let reread = |frame: &[u8]| Notice::from_frame(frame).map(|it| it.to_frame());
-        let with = |coverage: u8| [&released[..], &[coverage]].concat();
-        assert_eq!(reread(&released), Some(with(0)));
-        (0..3).for_each(|coverage| assert_eq!(reread(&with(coverage)), Some(with(coverage))));
-        // This is how release 0.1.5 decodes the notice.
-        assert_eq!(postcard::from_bytes(&with(2)[4..]), Ok((7_u32, 300_u32, true)));
+    fn digest_bytes_are_pinned() {
+        for coverage in 0..3 {
+            let frame = [1, 3, 0, 5, 7, 0xac, 2, 1, coverage];
+            let notice = Notice::from_frame(&frame).unwrap();
+            assert!(matches!(notice, Notice::Digest(_)));
+            assert_eq!(notice.to_frame(), frame);
+        }
     }
 
     #[test]

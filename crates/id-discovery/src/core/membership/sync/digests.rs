@@ -83,8 +83,7 @@ pub(crate) struct TableStatus {
 /// What it means that a peer is missing from a node's table in one topic. Append only.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Coverage {
-    /// The node may list the peer under another secret. Earlier releases send no coverage, which
-    /// reads as this.
+    /// The node may list the peer under another secret.
     #[default]
     Partial,
     /// The node has had a fault itself, or the network is public.
