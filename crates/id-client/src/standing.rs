@@ -123,7 +123,8 @@ impl Standing {
         CHANNELS.map(str::to_owned).into_iter().zip(texts.map(Cow::into_owned))
     }
 
-    /// Removes the standing from the channels of a status report. Earlier releases send none.
+    /// Removes the standing from the channels of a status report. Returns `None` if it is missing
+    /// or unknown.
     #[doc(hidden)]
     pub fn take_from(channels: &mut Vec<(String, String)>) -> Option<Self> {
         let text = |name| Some(channels.iter().find(|it| it.0 == name)?.1.clone());

@@ -123,7 +123,7 @@ impl Reading {
         let n_elsewhere =
             if network.accepted().is_empty() { count("under_other_secrets") } else { n_lagging };
         let n_omitted = n_elsewhere.saturating_sub(n_included);
-        // Releases up to 0.1.5 do not report whether these peers are still arriving.
+        // Until the secrets have settled, the omitted peers may still be arriving.
         let pending = match (is_joining, n_omitted > 0 && count("secrets_settled") == 0) {
             (true, _) if n_lagging > 0 => Some("the network is changing its secret"),
             (true, _) => Some("searching for peers"),

@@ -11,8 +11,7 @@ impl Client {
     ///
     /// On a private network the peer must prove the secret. Other responses do not prove it: they
     /// carry only the network's tag, which is public. Fails with [`FailKind::NotMember`] if either
-    /// proof is invalid, and with [`FailKind::Unsupported`] if the peer predates protocol version
-    /// 7. On a network without a secret, the tags are compared.
+    /// proof is invalid. On a network without a secret, the tags are compared.
     pub fn authenticate(
         &self,
         peer: EndpointAddr,

@@ -35,8 +35,6 @@ pub struct ToldKeyring {
 impl Session {
     /// Requests the keyring of the peer's network, if it is newer than `version`. Pass 0 for any.
     /// The peer also serves members that know only an old secret.
-    ///
-    /// Fails with [`FailKind::Unsupported`] if the peer predates protocol version 6.
     pub fn keyring(
         &self,
         version: u64,
@@ -48,7 +46,7 @@ impl Session {
     /// Changes the secrets of the peer's network, and returns the new keyring.
     ///
     /// Fails with [`FailKind::NotOperator`] unless the client's key is in the peer's data
-    /// directory, and with [`FailKind::Unsupported`] if the peer predates protocol version 6.
+    /// directory.
     pub fn change_secrets(
         &self,
         change: SecretChange,
@@ -59,8 +57,6 @@ impl Session {
 
     /// Requests the roster records and keyrings that the caller lacks. The proofs in `request` are
     /// sent as they are.
-    ///
-    /// Fails with [`FailKind::Unsupported`] if the peer predates protocol version 8.
     pub fn sync_roster(
         &self,
         request: SyncRequest,
@@ -94,7 +90,7 @@ impl Session {
     /// Changes the roster of the peer's network.
     ///
     /// Fails with [`FailKind::NotOperator`] unless the client's key is in the peer's data
-    /// directory, and with [`FailKind::Unsupported`] if the peer predates protocol version 8.
+    /// directory.
     pub fn change_roster(
         &self,
         change: &RosterChange,

@@ -13,7 +13,7 @@ use crate::{PathKind, Route, error::AskError};
 impl Session {
     /// Requests the addresses at which the remote node has reached its peers. They are unverified.
     ///
-    /// Fails unless the node runs on this machine, and supports protocol version 11.
+    /// Fails unless the node runs on this machine.
     pub fn peer_paths(
         &self,
     ) -> impl Future<Output = Result<BTreeMap<PublicKey, SocketAddr>, AskError>> + Send + 'static + use<>
@@ -30,7 +30,7 @@ impl Session {
     /// the node sends a request to that peer and returns only the route to it. The result is empty
     /// if that peer does not respond.
     ///
-    /// Fails unless the node runs on this machine, and supports protocol version 12.
+    /// Fails unless the node runs on this machine.
     pub fn peer_routes(
         &self,
         ping: Option<PublicKey>,

@@ -111,8 +111,7 @@ impl Session {
         }
     }
 
-    /// Requests the introducers of the peer's table. Fails with [`FailKind::Unsupported`] if the
-    /// peer predates protocol version 2.
+    /// Requests the introducers of the peer's table.
     pub fn introducers(
         &self,
     ) -> impl Future<Output = Result<IntroducersReport, AskError>> + Send + 'static + use<> {
@@ -127,8 +126,7 @@ impl Session {
     /// Requests the peer's state for `node_id`.
     ///
     /// An announcement in the response must be signed by `node_id` for the client's network, or the
-    /// request fails with [`FailKind::Protocol`]. The other fields are unverified. Fails with
-    /// [`FailKind::Unsupported`] if the peer predates protocol version 2.
+    /// request fails with [`FailKind::Protocol`]. The other fields are unverified.
     pub fn explain(
         &self,
         node_id: PublicKey,
@@ -169,7 +167,7 @@ impl Session {
     /// [`ReconcileRequest`].
     ///
     /// The stream ends like that of [`Self::list_peers`], with `max_items` counting summaries and
-    /// entries. Fails with [`FailKind::Unsupported`] if the peer predates protocol version 10.
+    /// entries.
     pub fn reconcile(
         &self,
         query: &RangeQuery,
@@ -208,8 +206,7 @@ impl Session {
     /// failed one may still have been applied. A busy peer is retried every second until the
     /// client's timeout.
     ///
-    /// Fails with [`FailKind::NotOperator`] unless the client is one of the peer's operators, and
-    /// with [`FailKind::Unsupported`] if the peer predates protocol version 3.
+    /// Fails with [`FailKind::NotOperator`] unless the client is one of the peer's operators.
     pub fn discover<I>(
         &self,
         announcements: I,

@@ -29,8 +29,7 @@ impl Session {
     /// Requests the peers that the remote node suspects or considers departed.
     ///
     /// Signatures are verified, and announcements for other networks are skipped. The other fields
-    /// are unverified. Fails with [`FailKind::Unsupported`] if the node predates protocol version
-    /// 5.
+    /// are unverified.
     pub fn states(
         &self,
     ) -> impl Future<Output = Result<Vec<StatedPeer<SignedAnnouncement>>, AskError>>
@@ -44,8 +43,7 @@ impl Session {
     /// Makes the remote node forget the departed peer `node_id` and stop reconnecting to it.
     /// Returns whether the peer was known.
     ///
-    /// Fails with [`FailKind::NotOperator`] unless the client is one of the node's operators, and
-    /// with [`FailKind::Unsupported`] if the node predates protocol version 5.
+    /// Fails with [`FailKind::NotOperator`] unless the client is one of the node's operators.
     pub fn forget(
         &self,
         node_id: PublicKey,

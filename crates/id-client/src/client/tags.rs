@@ -25,8 +25,6 @@ const BUSY_RETRY_DELAY: Duration = Duration::from_millis(200);
 impl Client {
     /// Requests the first [`MAX_REQUESTED_SETS`] of `wanted` from `peer`, which waits up to `wait`
     /// for sets that it lacks. Yields the sets page by page; the peer may send other ones.
-    ///
-    /// Fails with [`FailKind::Unsupported`] if the peer predates protocol version 9.
     pub fn tag_sets(
         &self,
         peer: EndpointAddr,
@@ -66,9 +64,8 @@ impl Session {
     /// Requests the [missing tags](SignedAnnouncement::missing_tags) of `announcements`, and
     /// attaches each set that the peer holds. Sends nothing if none is missing.
     ///
-    /// A set is accepted only if the announcement signs its digest. A busy peer is retried until the
-    /// client's timeout. Fails with [`FailKind::Unsupported`] if the peer predates protocol version
-    /// 9; sets that arrived before an error stay attached.
+    /// A set is accepted only if the announcement signs its digest. A busy peer is retried until
+    /// the client's timeout. Sets that arrived before an error stay attached.
     pub async fn complete_tags(
         &self,
         mut announcements: Vec<&mut SignedAnnouncement>,

@@ -29,7 +29,7 @@ pub struct RuntimeFile {
     pub topic: String,
     /// The network's tag, in hex.
     pub network_tag: String,
-    /// The local address of the HTTP server. Absent in files of earlier releases.
+    /// The local address of the HTTP server, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<SocketAddr>,
 }

@@ -71,7 +71,7 @@ struct Inner {
 #[derive(Debug, Clone)]
 pub(crate) struct Origin {
     pub(crate) id: RosterId,
-    /// The key with which the founder signs keyrings, which earlier releases trust.
+    /// The key with which the founder signs keyrings, which nodes without the roster trust.
     pub(crate) signer: PublicKey,
     pub(crate) founder: PublicKey,
     /// The network in which the roster was founded.

@@ -141,15 +141,15 @@ pub(crate) struct HandoverTimings {
     /// Origin: a guess; it is twice [`Self::link`].
     pub(crate) fill: Duration,
     /// How long the topic of a removed secret is kept after all peers have moved to a newer one.
-    /// All releases use this value. Origin: the peers must first receive this node's announcement
-    /// in the new topic, even if a packet is lost.
+    /// Origin: the peers must first receive this node's announcement in the new topic, even if a
+    /// packet is lost.
     pub(crate) linger: Duration,
     /// How long a removed secret is served, unless its topic is confined. Origin: a keyring spreads
     /// within seconds, and the operator has confirmed before that all members have the new secret.
     pub(crate) removed_for: Duration,
     /// How long a confined topic is kept for members that have not received the new secret, after
     /// the last member has arrived in the new topic. The revoked node hears the network through
-    /// those members, so they must be cut off. Origin: releases up to 0.1.4 take this long.
+    /// those members, so they must be cut off. Origin: a guess.
     pub(crate) confined_for: Duration,
     /// The longest time for which arrivals keep a confined topic. Origin: a guess; it is far longer
     /// than hundreds of overloaded members need.
@@ -185,11 +185,11 @@ pub(crate) struct RosterSyncTimings {
     /// as not on the roster. Origin: it covers five hops, each with the longest gap between batches
     /// and an equally long wait to share a packet.
     pub(crate) admission: Duration,
-    /// How long a new neighbour may take to send its first update, before it is treated as an
-    /// earlier release. Origin: it covers a round trip over a satellite link.
+    /// How long a new neighbour may take to send its first update, before this node pulls from it.
+    /// Origin: it covers a round trip over a satellite link.
     pub(crate) greeting: Duration,
-    /// The gap between two notices of admissions to a neighbour that runs an earlier release.
-    /// Origin: each notice causes two connections, one for itself and one for the neighbour's pull.
+    /// The gap between two notices of admissions to a neighbour that has sent no update. Origin:
+    /// each notice causes two connections, one for itself and one for the neighbour's pull.
     pub(crate) notice_gap: Duration,
     /// The time without a change after which a neighbour's differing roster is pulled. Origin: a
     /// neighbour that lags has caught up by then.
@@ -204,8 +204,8 @@ pub(crate) struct RosterSyncTimings {
     /// requests allows another one after this time.
     pub(crate) retry_delay: Duration,
     /// The interval between pulls from a random peer. They make up for lost notices, and carry
-    /// changes past neighbours that run earlier releases. Origin: at this interval, a connection
-    /// with a full set of digests costs 12 B/s on average.
+    /// changes past neighbours that send no updates. Origin: at this interval, a connection with a
+    /// full set of digests costs 12 B/s on average.
     pub(crate) repair_interval: Duration,
     /// The maximum random delay of a request for a newer keyring grows by this much for each peer
     /// in the table. Origin: a peer can serve hundreds of requests a second.

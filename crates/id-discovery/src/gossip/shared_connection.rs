@@ -30,8 +30,7 @@ use super::{
 };
 use crate::net::{contain, refuse, tracked};
 
-/// The code with which earlier releases stop a stream whose topic they have not joined, or not with
-/// this peer.
+/// The code with which a node stops a stream that belongs to none of its topics.
 pub(super) const UNKNOWN_TOPIC: VarInt = VarInt::from_u32(1);
 
 /// Timeout for the first stream of an accepted connection. Origin: the dial timeout; a peer dials

@@ -1,10 +1,10 @@
 //! Admits only members of the network to an application's protocols.
 //!
 //! The application's protocol carries no proof of membership, so that any iroh protocol can be
-//! wrapped, and earlier releases can call it. Instead, the gate checks the caller's id, which TLS
-//! has authenticated. It dials a peer in the table back and requests a proof of the secret, unless
-//! the peer has given one already. It dials callers that are not in the table back too, because
-//! their announcements may still be in transit.
+//! wrapped. Instead, the gate checks the caller's id, which TLS has authenticated. It dials a peer
+//! in the table back and requests a proof of the secret, unless the peer has given one already. It
+//! dials callers that are not in the table back too, because their announcements may still be in
+//! transit.
 
 use std::{sync::Arc, time::Duration};
 

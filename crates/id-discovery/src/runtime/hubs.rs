@@ -247,8 +247,8 @@ impl HubTask {
             };
             let is_stable = std::mem::replace(&mut last, observed) == observed;
             wait = match observed {
-                // The request for the IPv4 address has failed. Hubs up to 0.1.4 never respond to
-                // it, so retry rarely.
+                // The request for the IPv4 address has failed. The hub may be unreachable by IPv4,
+                // so retry rarely.
                 Some(addr) if needs_ipv4 && addr.is_ipv6() => MAX_STABLE_INTERVAL,
                 Some(addr) if is_own(addr) => NO_NAT_INTERVAL,
                 Some(_) if is_stable => MAX_STABLE_INTERVAL.min(STABLE_FACTOR * wait),

@@ -11,8 +11,8 @@ use crate::crawl::{past::Past, state::CrawlState};
 
 /// Most sets requested from one peer. Origin: a node on a public network holds no more.
 const MAX_SETS: usize = 4096;
-/// Most peers that are queried for one set, besides its author. Origin: a guess; nodes of an
-/// earlier release hold none, and each query costs a connection.
+/// Most peers that are queried for one set, besides its author. Origin: a guess; each query costs a
+/// connection.
 const MAX_QUERIES: u8 = 8;
 
 /// The authors whose sets are missing.

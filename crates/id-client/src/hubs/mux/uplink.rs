@@ -156,8 +156,7 @@ impl Task {
         let stream = TcpStream::connect(addr).await.map_err(Error::Io)?;
         let rtt = start.elapsed();
         stream.set_nodelay(true).map_err(Error::Io)?;
-        // Hubs of release 0.1.3 accept the WebSocket upgrade only at the root. The address is
-        // rebuilt without its IPv6 scope id, which a URL cannot contain.
+        // The address is rebuilt without its IPv6 scope id, which a URL cannot contain.
         let uri = format!("ws://{}/relay", SocketAddr::new(addr.ip(), addr.port()));
         let mut request = ClientBuilder::new().uri(&uri).expect("a valid URI");
         let token = self.shared.token(&self.hub);

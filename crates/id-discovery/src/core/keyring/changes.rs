@@ -362,8 +362,8 @@ impl Secrets {
         now: Duration,
     ) -> Result<(), Refusal> {
         if let Some(roster) = &self.roster {
-            // Only earlier releases read `members`. They cannot join by an invitation to a roster,
-            // so invited members are omitted.
+            // Beside a roster, `members` only helps `id-cli` to resolve ids. Invited members are
+            // omitted, which keeps the keyring small.
             let direct = roster.members(now.as_secs()).filter(|(_, it)| it.invitation.is_none());
             keyring.members = direct.map(|(node, _)| *node).collect();
         }

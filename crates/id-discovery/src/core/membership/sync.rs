@@ -284,7 +284,8 @@ impl Syncs {
         {
             let interval = (interval * 3).max(now - due).min(period);
             self.timer = Some((now + interval, interval));
-            // A release that sends no digests does not recall the peers that it has removed.
+            // Without digests, the source does not learn that this node lists peers that it has
+            // removed, and recalls none of them.
             if self.is_recovering(&source).is_none() {
                 unlisted.extend(table.iter().map(|entry| entry.node_id()));
             }

@@ -13,7 +13,7 @@
 //!   detector removes it.
 //! - A new topic is *filling* while the known peers are announcing themselves there for the first
 //!   time.
-//! - Digests and syncs cover the announcements of one topic, as they do in earlier releases.
+//! - Digests and syncs cover the announcements of one topic.
 //!
 //! [`crate::core::rotation::Switch`] decides when a topic is entered and left.
 
@@ -202,9 +202,9 @@ impl Membership {
         }
     }
 
-    /// Returns whether a peer must respond to a probe to stay listed. That includes a peer whose
-    /// release cannot be challenged, once this node has left its topic: only announcements show
-    /// that such a peer is alive, and they no longer arrive.
+    /// Returns whether a peer must respond to a probe to stay listed. That includes a peer that
+    /// cannot be challenged, once this node has left its topic: only announcements show that such a
+    /// peer is alive, and they no longer arrive.
     pub(super) fn is_stale(&self, entry: &Entry, now: Duration) -> bool {
         entry.is_stale(now)
             || entry.release == Release::Announcing && self.topic(entry.tag()).is_none()
@@ -329,7 +329,7 @@ impl Membership {
         if self.table.contains(&peer) {
             self.syncs.await_catch_up(tag, peer);
         }
-        // Earlier releases send no digests.
+        // The peer's first digest has not arrived, and may never do so.
         if self.syncs.is_recovering(&peer).is_none() {
             self.syncs.expect(tag, peer, now + 2 * SURGE.join);
         }

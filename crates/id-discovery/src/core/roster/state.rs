@@ -25,8 +25,7 @@ const MAX_EXCLUSIONS: usize = 4000;
 
 /// A marker key that is not the id of any node. In a `Revoke` record with this key, `kept` lists
 /// the invitations that an operator has yet to close. An empty list requests the closure of the
-/// expired invitations, and a list with the hash of such a request answers it. Releases up to 0.1.4
-/// ignore the list.
+/// expired invitations, and a list with the hash of such a request answers it.
 pub(super) static CLOSING: LazyLock<PublicKey> = LazyLock::new(|| marker([]));
 
 /// An admitted node.
@@ -180,8 +179,8 @@ pub(super) struct Evaluation {
     /// The members that have chosen a name which reads as the start of an id.
     hex_named: BTreeSet<PublicKey>,
     /// The members that have chosen the name of an unused invitation, each with the Unix time at
-    /// which that invitation expires. They keep the name, because earlier releases assign it to
-    /// them too.
+    /// which that invitation expires. They keep the name, because stored rosters have assigned it
+    /// to them.
     pub(super) held_names: BTreeMap<PublicKey, u64>,
     /// The names that former members had, and that members had before an operator admitted them
     /// again, in the form of [`name_key`].
@@ -440,8 +439,8 @@ impl Evaluation {
         let removed = self.authority.ranks.keys().filter(|it| self.authority.is_removed(it));
         let demoted = removed.filter(|it| !self.revoked.contains(*it));
         // Reused invitations and demoted operators are listed by marker keys. A marker differs from
-        // a revocation of the same key, which may come before or after. Earlier releases also
-        // refuse every listed key, whereas a demoted operator is still a member.
+        // a revocation of the same key, which may come before or after. Nodes without the roster
+        // also refuse every listed key, whereas a demoted operator is still a member.
         let markers = reused.map(|(key, _)| key).chain(demoted).map(|key| marker([key]));
         let all: BTreeSet<_> = self.revoked.iter().copied().chain(markers).collect();
         match all.len() > MAX_EXCLUSIONS {

@@ -237,9 +237,9 @@ impl Switch {
 
 impl Joined {
     /// Sends a neighbour request to a neighbour from another topic while this topic has few links,
-    /// since earlier releases do not respond to a proof. If the topic has no link, the node also
-    /// tries another peer, which may have a secret that the neighbours lack. An overloaded node
-    /// sends no request, because the neighbours' proofs are probably waiting in its own backlog.
+    /// since a proof may have brought no link. If the topic has no link, the node also tries
+    /// another peer, which may have a secret that the neighbours lack. An overloaded node sends no
+    /// request, because the neighbours' proofs are probably waiting in its own backlog.
     fn request_links(&mut self, members: &mut Membership, rng: &mut StdRng, now: Duration) {
         let (tag, n_links) = (self.tag(), members.heard_in(self.tag()).count());
         let is_promising = |peer: &PublicKey| {

@@ -5,8 +5,9 @@
 //! is only signalled, without delay, and the neighbour pulls it, because secrets are sent only in
 //! responses to requests.
 //!
-//! If a neighbour's roster still differs after the batches, it is reported to the [`Schedule`]. Neighbours that
-//! send no updates run earlier releases, and get its requests instead.
+//! If a neighbour's roster still differs after the batches, it is reported to the [`Schedule`]. A
+//! neighbour gets its requests instead of updates until it has sent an update itself, so that a
+//! late or lost greeting delays no revocation.
 
 #[cfg(test)]
 mod tests;

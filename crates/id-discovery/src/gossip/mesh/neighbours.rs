@@ -22,7 +22,7 @@ struct Neighbour {
     is_pinned: bool,
     /// Whether the link runs through a relay, where a ping costs more than twice the bytes.
     is_relayed: bool,
-    /// The degree that it reports. Earlier releases report none.
+    /// The degree that it reports. Stock iroh-gossip reports none.
     degree: Option<Degree>,
     sent_degree: Option<Degree>,
     sent_referral: Vec<PublicKey>,

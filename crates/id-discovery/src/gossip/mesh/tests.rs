@@ -169,7 +169,7 @@ fn all_links_but_the_closest_are_slow_if_both_ends_agree() {
         node.neighbours.iter().filter(|peer| node.neighbours.is_slow(peer)).collect()
     };
     let mut node = hub(5);
-    // Peer 5 runs an earlier release.
+    // Peer 5 runs stock iroh-gossip.
     for n in 1..=4 {
         node.frame(peer(n), &Notice::Degree(Degree::Enough).to_frame());
         node.frame(peer(n), &slow);

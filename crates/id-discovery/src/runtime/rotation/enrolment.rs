@@ -150,7 +150,7 @@ pub fn found(dir: &Arc<DataDir>, topic: &str, name: Option<String>) -> Result<()
 ///
 /// # Errors
 ///
-/// Fails if no member responds, or if members of earlier releases refuse the node.
+/// Fails if no member responds, or if the members refuse the node without that evidence.
 pub async fn is_revoked(
     endpoint: &Endpoint,
     roster: &Roster,

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use crate::core::membership::{Now, Outbox, Output};
 
-/// How far beyond the start of a run sequence numbers are reserved on disk. Origin: releases up to
-/// 0.1.4 reserve this far ahead of the clock.
+/// How far beyond the start of a run sequence numbers are reserved on disk. Origin: stored
+/// reservations are this far ahead of the clock, which [`floor_without_record`] relies on.
 const RESERVE_AHEAD: Duration = Duration::from_secs(60);
 /// The minimum number of sequence numbers in a reservation. Origin: an idle node then needs three
 /// reservations a day, and a restart skips no more numbers than there are milliseconds in a second.

@@ -51,7 +51,7 @@ impl Liveness {
         let Suspicion { node_id: by, seq, suspect: peer, suspect_seq: known_seq, .. } =
             *suspicion.claimed();
         let accusation = Accusation { by, seq, peer, known_seq };
-        // Older releases cannot refute a suspicion.
+        // A peer that only announces itself cannot refute a suspicion.
         let held = cx.table.get(&peer).filter(|entry| entry.release >= Release::Refuting);
         let held = held.ok_or(Refusal::NotNewer)?;
         let is_outdated = known_seq < held.announcement.seq;

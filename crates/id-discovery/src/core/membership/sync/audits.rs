@@ -5,9 +5,9 @@
 //! Each entry is sampled once, so on average the credit equals the number of peers that answer
 //! dials, and unreachable peers stay within the quota.
 //!
-//! QUIC's flow control holds the rest of the table meanwhile, so nothing is sent twice, and earlier
-//! releases can serve it. Only entries that have arrived are sampled: a responder could answer a
-//! request for random ranges with real peers alone.
+//! QUIC's flow control holds the rest of the table meanwhile, so nothing is sent twice. Only
+//! entries that have arrived are sampled: a responder could answer a request for random ranges with
+//! real peers alone.
 //!
 //! An overloaded node misses answers, so later syncs dial the silent peers of a sample again. Drawing
 //! other peers instead would give a responder further chances with the same entries.

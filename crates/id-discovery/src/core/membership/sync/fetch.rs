@@ -9,7 +9,7 @@ use crate::core::membership::{Refusal, SyncEnd, Verdict};
 
 /// A response is abandoned after this many useless entries, or after a quarter as many that exceed
 /// the responder's budget. Origin: this many entries take about a megabyte. The limit is needed
-/// because releases up to ec6c41b send their whole table.
+/// because `ListPeers` returns the whole table.
 pub(super) const MAX_WASTED: usize = 4096;
 
 /// The current or last sync.
@@ -28,7 +28,7 @@ pub(super) struct Sync {
     pub(super) n_known: usize,
     pub(super) n_over_budget: usize,
     /// The peers in this node's table that the source has not listed so far. It is filled only for
-    /// a source of an earlier release, which does not recall the peers that it has removed.
+    /// a source that has sent no digest, such as a peer that is not a neighbour.
     pub(super) unlisted: BTreeSet<PublicKey>,
 }
 

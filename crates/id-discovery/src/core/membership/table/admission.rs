@@ -111,8 +111,8 @@ impl Membership {
 
     /// Returns whether the table of `by` may list long-dead peers. Its digest reports that, but a
     /// sync response can arrive before the first digest or after the link has closed. Without a
-    /// digest the table counts as outdated, unless none is expected: earlier releases and observers
-    /// exchange no digests.
+    /// digest the table counts as outdated, unless none is expected: observers and peers without
+    /// watchers exchange no digests.
     fn may_be_outdated(&self, by: &PublicKey) -> bool {
         self.syncs.is_recovering(by).unwrap_or_else(|| {
             let entry = self.entry(by).or_else(|| self.peers.last_entry(by));
@@ -127,7 +127,7 @@ impl Membership {
     }
 
     /// Handles a new peer from the table of `by`. The first announcements from another partition
-    /// are rebroadcast, since nodes of earlier releases would fetch them only minutes later.
+    /// are rebroadcast, so that the other nodes need not wait for their own syncs.
     fn on_fetched(&mut self, tag: NetworkTag, author: PublicKey, by: PublicKey, now: Now) {
         self.audits.on_added(by, author, now.mono);
         let is_own_join = !self.peers.has_synced()
@@ -423,8 +423,8 @@ impl Membership {
     }
 
     /// Checks that the peer's own statement with `seq` is newer than what this node holds. For a
-    /// listed peer, only the announcement in the same topic is compared, because earlier releases
-    /// number the statements of each topic separately.
+    /// listed peer, only the announcement in the same topic is compared, because its copies in the
+    /// other topics have the same `seq`.
     fn check_precedence(&self, tag: NetworkTag, peer: &PublicKey, seq: u64) -> Result<(), Refusal> {
         match self.table.contains(peer) {
             true if self.entry_in(tag, peer).is_some_and(|it| it.announcement.seq >= seq) => {

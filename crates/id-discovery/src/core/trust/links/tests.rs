@@ -259,7 +259,7 @@ fn lost_batch_is_pulled_by_the_node_that_lacks_it() {
 }
 
 #[test]
-fn earlier_release_gets_spaced_notices_but_revocations_at_once() {
+fn neighbour_without_updates_gets_spaced_notices_but_revocations_at_once() {
     let (mut operator, _) = pair();
     operator.link(&[2, 3], T);
     assert_eq!(operator.requests(T + ROSTER_SYNC.greeting), [Purpose::Pull]);
