@@ -58,8 +58,6 @@ pub(super) struct NodeParams {
     pub(super) known: Vec<SavedPeer>,
     /// The node's secret, unless it is the network's.
     pub(super) keys: Option<NetworkKeys>,
-    /// Whether it models a release without roster updates and proofs of new secrets.
-    pub(super) is_earlier: bool,
     /// Whether the node keeps its [`Reports`].
     pub(super) has_reader: bool,
 }
@@ -86,7 +84,6 @@ struct Inner {
     core: Core,
     /// The node's topics, starting with that of the secret in use.
     topics: Vec<Topic>,
-    is_earlier: bool,
     started_at: Duration,
     clock_error: Duration,
     ticks_at: Duration,
@@ -166,7 +163,6 @@ impl Node {
         let inner = Inner {
             core,
             topics: vec![Topic::new(id, network, rng, all)],
-            is_earlier: params.is_earlier,
             started_at,
             clock_error,
             ticks_at: Duration::MAX,

@@ -61,12 +61,7 @@ impl<'a> Cluster<'a> {
                     operator: (id == OPERATOR).then(|| operator.clone()),
                 },
                 bootstrap: bootstrap.iter().map(|peer| key(*peer).public().into()).collect(),
-                params: NodeParams {
-                    clock_error,
-                    has_reader: true,
-                    is_earlier: history.layout.earlier.contains(&id),
-                    ..NodeParams::default()
-                },
+                params: NodeParams { clock_error, has_reader: true, ..NodeParams::default() },
                 secrets: Files::default().resume(first.nodes[id].key, &settings).into(),
                 settings,
                 disk: Disk::default(),

@@ -92,9 +92,6 @@ pub(super) struct Layout {
     sites: Vec<usize>,
     pub(super) bootstrap: Vec<Vec<Id>>,
     pub(super) undialable: HashSet<(Id, Id)>,
-    /// The hosts that model an earlier release. They neither send nor understand roster updates,
-    /// and do not hand their links over to the topic of a new secret.
-    pub(super) earlier: Vec<Id>,
     /// The hosts that trust no operator, and so cannot follow a change of the secret.
     pub(super) stubborn: Vec<Id>,
     /// The hosts with a laptop's failure timeout of ten minutes.
@@ -109,7 +106,6 @@ impl Layout {
             sites: (0..n).map(|id| id * 3 / n).collect(),
             bootstrap: (0..n).map(|id| [0][..id.min(1)].to_vec()).collect(),
             undialable: HashSet::new(),
-            earlier: Vec::new(),
             stubborn: Vec::new(),
             patient: Vec::new(),
         }

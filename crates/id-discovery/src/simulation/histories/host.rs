@@ -176,14 +176,13 @@ impl Host {
                 Output::Follow(follow, _) => self.step(Input::Follow(follow), network),
                 Output::Forget(peer) => self.step(Input::Forget(peer), network),
                 Output::Save(save) => saved = Some(self.disk.save(save)),
-                Output::Update(peer, update) if !self.params.is_earlier => {
+                Output::Update(peer, update) => {
                     let notice = Notice::Roster(update);
                     network.with(self.id, |node, world| node.notify(peer, &notice, world));
                 }
                 Output::Request(exchange) => self.running().unsent.push(*exchange),
                 Output::Respond((), result) => reply = Some(result),
-                Output::Update(..)
-                | Output::Search
+                Output::Search
                 | Output::WithdrawPasses
                 | Output::Switching { .. }
                 | Output::Warn(_) => {}
@@ -210,9 +209,7 @@ impl Host {
     pub(super) fn poll(&mut self, network: &mut Network) -> Vec<Exchange> {
         let (now, has_changed) = (self.params.clock(network.now), self.read(network));
         for hint in std::mem::take(&mut self.running().hints) {
-            if !(self.params.is_earlier && matches!(hint, KeyringHint::Update(..))) {
-                self.handle(trust::Input::Hint(hint), network);
-            }
+            self.handle(trust::Input::Hint(hint), network);
         }
         if has_changed || self.running().due.is_some_and(|due| now.mono >= due) {
             self.handle(trust::Input::Tick, network);

@@ -135,8 +135,7 @@ fn restart_of_one_waits_for_no_other() {
     assert_eq!(restart(24, 7..8).0, Duration::from_secs(1));
 }
 
-/// Returns a history of a large network with a roster, whose secret changes during the faults. In
-/// every other one, a third of the hosts run an earlier release.
+/// Returns a history of a large network with a roster, whose secret changes during the faults.
 fn with_new_secret(seed: u64) -> History {
     let (mut history, rng) = (History::of_size(seed, true), &mut StdRng::seed_from_u64(seed + 1));
     let (n, at) = (history.layout.len(), rng.random_range(55.0..history.end().as_secs_f64() + 5.0));
@@ -149,7 +148,6 @@ fn with_new_secret(seed: u64) -> History {
         false => vec![Step::new(at, Fault::Revoke, [rng.random_range(OPERATOR + 1..n)], 0.0)],
     });
     history.steps.sort_by_key(|step| step.at);
-    history.layout.earlier = (0..n).filter(|_| seed % 2 == 1 && rng.random_ratio(1, 3)).collect();
     History { rules: Rules::Roster, ..history }
 }
 

@@ -67,7 +67,6 @@ impl Node {
     }
 
     fn perform_in(&mut self, output: TopicOutput, world: &mut World<'_>) {
-        let is_earlier = self.inner().is_earlier;
         let input = match output {
             TopicOutput::Broadcast(bytes) => mesh::Input::Broadcast(bytes),
             TopicOutput::Join(peer) => mesh::Input::Join(vec![peer]),
@@ -79,7 +78,6 @@ impl Node {
             }
             TopicOutput::MeshPolicy(policy) => mesh::Input::Policy(policy),
             TopicOutput::Ping(peers) => mesh::Input::Ping(peers),
-            TopicOutput::Prove(..) if is_earlier => return,
             TopicOutput::Prove(peer, proof) => mesh::Input::Notify(peer, Notice::Entered(proof)),
             TopicOutput::Proven(peer) => {
                 let peer = world.id(&peer);
@@ -124,7 +122,6 @@ impl Node {
     /// Passes an input to the mesh, and performs its outputs. Events are handled last, because the
     /// real actor receives them only after the frames have been sent.
     pub(super) fn gossip(&mut self, input: mesh::Input, world: &mut World<'_>) {
-        let is_earlier = self.inner().is_earlier;
         let Some(topic) = self.topic(world) else { return };
         let mut outputs = topic.mesh.handle(input, world.now());
         outputs.sort_by_key(|it| matches!(it, mesh::Output::Event(_)));
@@ -156,7 +153,7 @@ impl Node {
                 mesh::Output::Notice(peer, Notice::Roster(update)) => {
                     self.hint(|| Some(KeyringHint::Update(peer, update)))
                 }
-                mesh::Output::Notice(peer, Notice::Entered(proof)) if !is_earlier => {
+                mesh::Output::Notice(peer, Notice::Entered(proof)) => {
                     self.step(Input::Proof(peer, proof), world)
                 }
                 mesh::Output::LimitReached => self.step(Input::LimitReached(self.key), world),

@@ -22,8 +22,8 @@ impl fmt::Display for History {
         let undialable = |from| (0..n).filter(move |to| layout.undialable.contains(&(from, *to)));
         let undialable = (0..n).map(|id| (id, undialable(id).collect::<Vec<_>>()));
         write_grouped(f, "undialable", undialable.filter(|it| !it.1.is_empty()))?;
-        let Layout { earlier, stubborn, patient, .. } = layout;
-        for (kind, hosts) in [("earlier", earlier), ("stubborn", stubborn), ("patient", patient)] {
+        let Layout { stubborn, patient, .. } = layout;
+        for (kind, hosts) in [("stubborn", stubborn), ("patient", patient)] {
             if !hosts.is_empty() {
                 writeln!(f, "{kind} {}", list(hosts))?;
             }
@@ -66,7 +66,6 @@ impl History {
                     let pairs = |from| ids(to).into_iter().map(move |to| (from, to));
                     layout.undialable.extend(ids(from).into_iter().flat_map(pairs));
                 }
-                ["earlier", hosts] => layout.earlier = ids(hosts),
                 ["stubborn", hosts] => layout.stubborn = ids(hosts),
                 ["patient", hosts] => layout.patient = ids(hosts),
                 [at, until, fault, hosts] => {
@@ -135,8 +134,8 @@ fn text_holds_the_whole_history() {
     for history in generators.into_iter().flat_map(|it| (0..100).map(it)) {
         let read = History::read(&history.to_string());
         let parts = |History { seed, rules, layout, steps }: History| {
-            let Layout { bootstrap, undialable, earlier, stubborn, patient, .. } = layout;
-            (seed, rules, bootstrap, undialable, [earlier, stubborn, patient], steps)
+            let Layout { bootstrap, undialable, stubborn, patient, .. } = layout;
+            (seed, rules, bootstrap, undialable, [stubborn, patient], steps)
         };
         assert_eq!(parts(read), parts(history));
     }
