@@ -18,8 +18,8 @@ const REFUTATION_GAP: Duration = Duration::from_millis(500);
 /// How long a change is held back to batch it with further ones. Origin: a guess; too short for
 /// people to notice.
 const CHANGE_DEBOUNCE: Duration = Duration::from_millis(200);
-/// The burst of announcements that peers accept from one author. Origin: release a7b9fe7 accepts no
-/// more than this.
+/// The burst of announcements that a node plans with. Origin: it is two less than peers accept from
+/// one author, which leaves room for a refutation and a leave.
 const AUTHOR_BURST: u32 = 3;
 /// The part of the burst that stays unused, so that peers accept the first announcement after an
 /// immediate restart.
@@ -179,10 +179,8 @@ impl AnnounceSchedule {
             self.expedited.take(EXPEDITED_RATE, now.mono);
         }
         if is_expedited && now.mono < self.next_allowed_at() {
-            // Releases up to ec6c41b apply the public limit in private networks too, and may have
-            // dropped this announcement. Repeat it once that limit allows.
+            // The public limit is exhausted. Charging beyond it would delay other changes.
             self.charged_until = now.mono + ANNOUNCEMENT_COST * (AUTHOR_BURST - KEPT_FOR_RESTART);
-            self.want(now.mono);
         } else {
             self.charged_until = self.charged_until.max(now.mono) + ANNOUNCEMENT_COST;
         }
