@@ -17,7 +17,7 @@ pub enum SyncEnd {
     Complete,
     /// The table did not arrive, or only in part. A retry may succeed.
     Failed,
-    /// The peer serves no table: it runs another program or release.
+    /// The peer serves no table: it runs another program or implementation.
     NoSource,
 }
 

@@ -16,8 +16,8 @@ pub(crate) mod decode_cache;
 pub(super) mod duplicate;
 mod entry;
 mod index;
+pub(super) mod participation;
 pub(super) mod refusals;
-pub(super) mod release;
 mod signatures;
 pub(super) mod tombstones;
 

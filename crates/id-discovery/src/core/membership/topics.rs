@@ -26,7 +26,8 @@ use std::{
 use id_proto::{Network, NetworkTag, SignedLeave, iroh_base::PublicKey};
 
 use super::{
-    Entry, Membership, Now, Output, Release, neighbours::FEW_NEIGHBOURS, sync::digests::TableDigest,
+    Entry, Membership, Now, Output, Participation, neighbours::FEW_NEIGHBOURS,
+    sync::digests::TableDigest,
 };
 use crate::core::{
     AccessList,
@@ -207,7 +208,7 @@ impl Membership {
     /// peer is alive, and they no longer arrive.
     pub(super) fn is_stale(&self, entry: &Entry, now: Duration) -> bool {
         entry.is_stale(now)
-            || entry.release == Release::Announcing && self.topic(entry.tag()).is_none()
+            || entry.participation == Participation::Announcing && self.topic(entry.tag()).is_none()
     }
 
     /// Returns whether a present peer has announced itself in no better topic than this one.

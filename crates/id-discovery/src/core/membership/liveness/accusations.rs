@@ -12,14 +12,16 @@ use super::{
 use crate::core::{
     AccessList,
     membership::{
-        Budget, Budgets, Moment, Refusal, Release, Table, event::Provenance, statement::Recall,
+        Budget, Budgets, Moment, Participation, Refusal, Table, event::Provenance,
+        statement::Recall,
     },
 };
 
 impl Liveness {
     /// Suspects the peer, and tells the network.
     pub(in crate::core::membership) fn accuse(&mut self, peer: PublicKey, cx: &mut Situation<'_>) {
-        let entry = cx.table.get(&peer).filter(|entry| entry.release >= Release::Refuting);
+        let entry =
+            cx.table.get(&peer).filter(|entry| entry.participation >= Participation::Refuting);
         // Skip a suspicion that adds nothing: a hub has hundreds of neighbours, and each of their
         // suspicions would reach every node.
         let is_needed = !self.suspicions.is_certain(&peer);
@@ -52,7 +54,8 @@ impl Liveness {
             *suspicion.claimed();
         let accusation = Accusation { by, seq, peer, known_seq };
         // A peer that only announces itself cannot refute a suspicion.
-        let held = cx.table.get(&peer).filter(|entry| entry.release >= Release::Refuting);
+        let held =
+            cx.table.get(&peer).filter(|entry| entry.participation >= Participation::Refuting);
         let held = held.ok_or(Refusal::NotNewer)?;
         let is_outdated = known_seq < held.announcement.seq;
         if is_outdated && held.heard.age(cx.now) < self.timeout_of(&peer, cx.table).step() {

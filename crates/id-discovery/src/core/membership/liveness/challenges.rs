@@ -24,7 +24,7 @@ pub(in crate::core::membership) use self::scan::Scope;
 use super::{Decision, Liveness, RECOVERY_STEPS, Situation};
 use crate::core::{
     Bucket, Rate,
-    membership::{Budget, Moment, Release, table::tombstones::MAX_DEPARTED},
+    membership::{Budget, Moment, Participation, table::tombstones::MAX_DEPARTED},
 };
 
 /// The time that a peer has to respond to a recall or a dial, in steps. Origin: a ping may stay
@@ -270,7 +270,7 @@ impl Liveness {
             }
             cx.budgets.charge(payer, Budget::Return, cx.now);
         }
-        let entry = cx.table.get(&peer).filter(|it| it.release >= Release::Refuting);
+        let entry = cx.table.get(&peer).filter(|it| it.participation >= Participation::Refuting);
         let seq = entry.map(|it| it.announcement.seq).or(disputed);
         let (is_heard, is_suspect) =
             (cx.neighbours.is_heard(&peer), self.suspicions.is_suspect(&peer));

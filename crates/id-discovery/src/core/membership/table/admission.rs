@@ -12,8 +12,8 @@ use id_proto::{
 use super::{
     EvictionPriority,
     budgets::{Budget, author_rate},
+    participation::Participation,
     refusals::Refused,
-    release::Release,
 };
 use crate::core::membership::{
     Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
@@ -342,7 +342,7 @@ impl Membership {
         let is_gone = tombstone.is_some()
             || self.peers.was_lost_after(&author, heard)
             || is_hearsay && self.peers.is_gone(&author);
-        if is_gone && is_old && Release::of(&announcement) == Release::Watching {
+        if is_gone && is_old && Participation::of(&announcement) == Participation::Watching {
             return Err(Refusal::Departed);
         }
         if !via.is_solicited() {

@@ -7,7 +7,7 @@ use id_proto::{
     PeerEntry, SignedAnnouncement, Source, Statement, Watchers, hub, iroh_base::PublicKey,
 };
 
-use super::release::Release;
+use super::participation::Participation;
 use crate::core::{
     Bucket,
     failure_detector::FailureTimeout,
@@ -81,8 +81,8 @@ pub struct Entry {
     pub(in crate::core::membership) timeout_millis: u32,
     /// The announced watchers, cached because each scan of the table reads them.
     pub(in crate::core) watchers: Option<Watchers>,
-    /// The protocol generation of the peer's release, cached for the same scans.
-    pub(in crate::core::membership) release: Release,
+    /// The peer's part in failure detection, cached for the same scans.
+    pub(in crate::core::membership) participation: Participation,
     /// Whether the announcement has the hub tag, or has a tag set that may contain it. Searches for
     /// hubs skip all other entries.
     pub(in crate::core) may_be_hub: bool,
@@ -101,7 +101,7 @@ impl Entry {
         Self {
             timeout_millis: announcement.failure_timeout().as_millis() as u32,
             watchers: announcement.watchers(),
-            release: Release::of(&announcement),
+            participation: Participation::of(&announcement),
             may_be_hub: announcement.tag(hub::TAG).is_some() || announcement.tag_digest().is_some(),
             tags: TagState::of(&announcement),
             announcement,

@@ -6,7 +6,7 @@ use id_proto::{IdPrefix, NetworkTag, iroh_base::PublicKey};
 
 use super::{Challenge, STAGE_STEPS, Stage};
 use crate::core::membership::{
-    ConfiguredPeers, Entry, Release, Table, Topic,
+    ConfiguredPeers, Entry, Participation, Table, Topic,
     liveness::{Liveness, Situation, watch_graph::WatchGraph},
     peers::Records,
     table::tombstones::MAX_DEPARTED,
@@ -69,18 +69,18 @@ impl Liveness {
     ) {
         let me = IdPrefix::from(&self.me);
         for entry in &alive {
-            let is_exempt = match entry.release {
-                Release::Announcing => true,
-                Release::Refuting => Some(entry.heard) >= self.challenges.mass_failure,
-                Release::Watching => false,
+            let is_exempt = match entry.participation {
+                Participation::Announcing => true,
+                Participation::Refuting => Some(entry.heard) >= self.challenges.mass_failure,
+                Participation::Watching => false,
             };
             if !can_judge || is_exempt || cx.neighbours.is_heard(&entry.node_id()) {
                 graph.link(me, prefix(entry));
             }
         }
-        let challengers = alive
-            .iter()
-            .filter(|it| it.release == Release::Watching && graph.is_connected(prefix(it)));
+        let challengers = alive.iter().filter(|it| {
+            it.participation == Participation::Watching && graph.is_connected(prefix(it))
+        });
         let ring: Vec<_> = challengers.map(|entry| entry.node_id()).collect();
         let mut turns = BTreeMap::new();
         for entry in cx.table.iter() {
