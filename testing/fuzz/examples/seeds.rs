@@ -314,7 +314,8 @@ remember-gone = 72
 role = "db"
 "#;
 
-/// Returns event scripts for the `gate` target. `gate.rs` defines the first byte of each step.
+/// Returns event scripts for the `gate` target. id-discovery's `core/membership/fuzz.rs`
+/// defines the first byte of each step.
 fn gate_scripts() -> Vec<Seed> {
     // A neighbour connects and forwards a peer's announcement. The peer later announces itself
     // again, and leaves.

@@ -14,7 +14,6 @@ mod check;
 mod corpus;
 mod dht;
 mod files;
-mod gate;
 mod gossip;
 mod mdns;
 mod merge;
@@ -96,7 +95,7 @@ pub const CONFIG: Target =
     Target::new("config", id_node::config_file::MAX_CONFIG_LEN, files::config).holding(128 << 20);
 /// The whole membership state machine, driven by a script of signed, forged and corrupted messages
 /// from untrusted peers.
-pub const GATE: Target = Target::new("gate", 1024, gate::gate);
+pub const GATE: Target = Target::new("gate", 1024, gossip::script);
 /// A roster record with its signature.
 pub const ROSTER_RECORD: Target =
     Target::new("roster_record", id_proto::limits::MAX_RECORD_LEN, roster::record);

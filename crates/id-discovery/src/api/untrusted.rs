@@ -27,7 +27,10 @@ use crate::{
     store::data_dir::{self, KeptKeyring, files, keyring, known},
 };
 pub use crate::{
-    core::roster::{Roster, name_key},
+    core::{
+        membership::fuzz::membership_script,
+        roster::{Roster, name_key},
+    },
     gossip::fuzz::gossip_frame,
 };
 

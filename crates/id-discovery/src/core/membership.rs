@@ -1,7 +1,7 @@
 //! The peer table and every decision about it.
 //!
-//! Sans-IO: [`Membership::handle`] takes an [`Event`] and the time, and returns the [`Effect`]s to
-//! perform. The same events at the same times give the same effects.
+//! Sans-IO: a `Membership` takes an `Input` and the time, and queues the `Output`s to perform. The
+//! same inputs at the same times give the same outputs.
 //!
 //! Components own the state. They take inputs and return decisions, or append to the `outbox`.
 //!
@@ -19,9 +19,8 @@
 //! | `checkpoint` | when the peers are saved for the next run |
 //! | `view` | what readers get |
 //!
-//! The first four know nothing of a [`Membership`], which connects them in `wiring`. `topology`
-//! handles changes of the `neighbours`, `facade` the calls of the overlay and the runtime, and
-//! `adapter` the released interface.
+//! The first four know nothing of a `Membership`, which connects them in `wiring`. `topology`
+//! handles changes of the `neighbours`, and `facade` the calls of the overlay and the runtime.
 //!
 //! Terms used in these modules:
 //!
@@ -30,7 +29,6 @@
 //! - A *recall* is a broadcast that requests a new announcement from one peer.
 //! - A *surge* is a period in which so many peers join that announcements are sent in batches.
 
-mod adapter;
 mod announce;
 mod beacons;
 mod checkpoint;
@@ -38,6 +36,8 @@ mod config;
 mod dials;
 mod event;
 mod facade;
+#[cfg(feature = "test-util")]
+pub(crate) mod fuzz;
 mod liveness;
 mod neighbours;
 mod outbox;
@@ -65,7 +65,6 @@ use id_proto::{
 #[cfg(test)]
 pub(crate) use self::table::decode_cache;
 pub use self::{
-    adapter::{Effect, Event},
     announce::OwnFacts,
     config::MembershipConfig,
     event::{Moment, Now, RemovalReason, SyncEnd, Verdict},
@@ -114,7 +113,7 @@ use crate::core::{
 
 /// The membership state machine of one node in one network.
 #[derive(Debug)]
-pub struct Membership {
+pub(crate) struct Membership {
     me: PublicKey,
     config: MembershipConfig,
     /// The access list of the topic that admits the most peers.
@@ -158,20 +157,7 @@ pub struct Membership {
 
 impl Membership {
     /// Creates a membership with an empty table. `seq_floor` is the highest sequence number that an
-    /// earlier run may have used.
-    pub fn new(
-        key: SecretKey,
-        config: MembershipConfig,
-        facts: OwnFacts,
-        seq_floor: u64,
-        now: Now,
-    ) -> (Self, Vec<Effect>) {
-        let mut membership = Self::start(key, config, facts, seq_floor, now);
-        let effects = membership.take_effects();
-        (membership, effects)
-    }
-
-    /// Like [`Self::new`], but leaves the first outputs for [`Self::take_outputs`].
+    /// earlier run may have used. The first outputs wait for [`Self::take_outputs`].
     pub(crate) fn start(
         key: SecretKey,
         config: MembershipConfig,
@@ -220,12 +206,6 @@ impl Membership {
         membership
     }
 
-    /// Handles one event. The caller must perform the effects in order.
-    pub fn handle(&mut self, event: Event<'_>, now: Now) -> Vec<Effect> {
-        self.take(event.into(), now);
-        self.take_effects()
-    }
-
     /// Handles one input, and leaves its outputs for [`Self::take_outputs`].
     pub(crate) fn take(&mut self, input: Input<'_>, now: Now) {
         self.take_in_topic(self.tag(), input, now);
@@ -259,18 +239,13 @@ impl Membership {
         self.run_due(now);
     }
 
+    /// Takes the queued outputs. The caller must perform them in order.
     pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.out.outputs)
     }
 
-    /// Takes the outputs, and returns those that have a public [`Effect`]. The others are
-    /// discarded.
-    fn take_effects(&mut self) -> Vec<Effect> {
-        self.take_outputs().into_iter().filter_map(Effect::of).collect()
-    }
-
-    /// Returns when [`Event::Tick`] is due, unless another event comes first.
-    pub fn next_deadline(&self) -> Duration {
+    /// Returns when [`Input::Tick`] is due, unless another input comes first.
+    pub(crate) fn next_deadline(&self) -> Duration {
         let sweep = self.next_sweep;
         if self.announcer.is_leaving() {
             return sweep;
@@ -338,12 +313,12 @@ impl Membership {
     }
 
     /// Returns how [`Membership::view`] would differ from the last view.
-    pub fn news(&self) -> News {
+    pub(crate) fn news(&self) -> News {
         self.out.news()
     }
 
     /// Returns an immutable snapshot. Entries are shared, not copied.
-    pub fn view(&mut self) -> View {
+    pub(crate) fn view(&mut self) -> View {
         let now = self.last_event;
         let introducer = |share: Share| {
             let left = |budget| self.budgets.left(&share.introducer, budget, now);

@@ -38,7 +38,7 @@ impl Membership {
     }
 
     /// Returns the number of peers in the table.
-    pub fn table_size(&self) -> usize {
+    pub(crate) fn table_size(&self) -> usize {
         self.table.len()
     }
 
@@ -51,7 +51,7 @@ impl Membership {
     }
 
     /// Returns the peers that vanished without a leave and may return.
-    pub fn lost(&self) -> impl Iterator<Item = &SignedAnnouncement> {
+    pub(crate) fn lost(&self) -> impl Iterator<Item = &SignedAnnouncement> {
         self.peers.sought().map(|entry| &entry.announcement)
     }
 
@@ -141,12 +141,12 @@ impl Membership {
     }
 
     /// Returns whether gossip is on, but no neighbour is responsive.
-    pub fn is_isolated(&self) -> bool {
+    pub(crate) fn is_isolated(&self) -> bool {
         self.config.gossip && !self.neighbours.hears_any()
     }
 
     /// Returns whether the node has too few neighbours and could have more.
-    pub fn wants_neighbours(&self) -> bool {
+    pub(crate) fn wants_neighbours(&self) -> bool {
         if !self.config.gossip || self.n_heard() >= FEW_NEIGHBOURS {
             return false;
         }
@@ -183,7 +183,7 @@ impl Membership {
 
     /// Returns whether the rest of `by`'s sync response is worth reading. It is not if `by` has
     /// exhausted its budget, or if the sync was abandoned.
-    pub fn wants_more_of(&self, by: &PublicKey) -> bool {
+    pub(crate) fn wants_more_of(&self, by: &PublicKey) -> bool {
         self.syncs.is_wanted(by)
     }
 
@@ -197,7 +197,7 @@ impl Membership {
     }
 
     /// Returns the announced addresses that the address policy allows to dial.
-    pub fn dialable(&self, announcement: &PeerAnnouncement) -> EndpointAddr {
+    pub(crate) fn dialable(&self, announcement: &PeerAnnouncement) -> EndpointAddr {
         self.policy.select(announcement.endpoint_addr())
     }
 

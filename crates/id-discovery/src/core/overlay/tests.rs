@@ -26,7 +26,7 @@ fn core() -> Core {
     let config = MembershipConfig { verify_gap: None, ..MembershipConfig::new(&Network::public()) };
     let facts = OwnFacts { name: None, blob_count: 0, addrs: Vec::new() };
     let key = SecretKey::from_bytes(&[1; 32]);
-    let (membership, _) = Membership::new(key, config, facts, 0, at(Duration::ZERO));
+    let membership = Membership::start(key, config, facts, 0, at(Duration::ZERO));
     let mut core = Core::new(membership, Network::public(), 7, Duration::ZERO);
     core.handle(Input::Relays(vec![relay("a"), relay("b")]), at(Duration::ZERO));
     core

@@ -386,8 +386,7 @@ mod tests {
         let now = Now { mono: Duration::ZERO, unix: Duration::from_secs(1_800_000_000) };
         let network = Network::derive("office", "first").unwrap();
         let facts = OwnFacts { name: None, blob_count: 0, addrs: Vec::new() };
-        let (mut members, _) =
-            Membership::new(key(0), MembershipConfig::new(&network), facts, 0, now);
+        let mut members = Membership::start(key(0), MembershipConfig::new(&network), facts, 0, now);
         let lost = (2..6).map(|seed| (signed(seed), PeerState::Lost.into(), Duration::ZERO));
         members.begin_with_known(lost.collect(), true, now);
         let entries = responder(signed(0), vec![signed(1)]).view.borrow().entries.clone();

@@ -7,7 +7,8 @@ use id_proto::{GossipMessage, PeerEntry, Source, iroh_base::PublicKey};
 use super::fixture::{Peer, World, asked_for_table, forgotten, millis, probed, secs, unverified};
 use crate::core::{
     AccessList,
-    membership::{Effect, Event, Membership, Refusal, RemovalReason, SyncEnd},
+    interface::{Input, Output},
+    membership::{Membership, Refusal, RemovalReason, SyncEnd},
 };
 
 impl Membership {
@@ -34,16 +35,16 @@ fn allow<'a>(peers: impl IntoIterator<Item = &'a PublicKey>) -> AccessList {
 }
 
 impl World {
-    fn access(&mut self, list: AccessList) -> Vec<Effect> {
-        self.handle(Event::AccessChanged(Arc::new(list)))
+    fn access(&mut self, list: AccessList) -> Vec<Output> {
+        self.handle(Input::AccessChanged(Arc::new(list)))
     }
 
     /// Delivers the peer's announcement in a sync response from `by`.
-    fn told_by(&mut self, by: PublicKey, peer: &mut Peer) -> Vec<Effect> {
+    fn told_by(&mut self, by: PublicKey, peer: &mut Peer) -> Vec<Output> {
         let announcement = peer.announce(self.now);
         let (age, source) = (millis(0), Source::Gossip);
         let entry = PeerEntry { announcement, age, source, verified_age: None };
-        self.handle(Event::Told { item: &entry.encode(), by })
+        self.handle(Input::Told { item: &entry.encode(), by })
     }
 }
 
@@ -69,10 +70,10 @@ fn denied_sender_is_ignored() {
     let (mut peer, bad) = (Peer::new(1), Peer::new(2).id());
     let mut world = World::settled_with(|config| config.access = deny(&[bad]));
     let announcement = peer.announce(world.now);
-    world.handle(Event::Gossip { message: &GossipMessage::announce(&announcement), from: bad });
+    world.handle(Input::Gossip { message: &GossipMessage::announce(&announcement), from: bad });
     world.told_by(bad, &mut peer);
     // The message was not even decoded.
-    world.handle(Event::Gossip { message: b"no message", from: bad });
+    world.handle(Input::Gossip { message: b"no message", from: bad });
     assert!(!world.has(&peer));
     assert_eq!((world.refused(Refusal::Denied), world.n_refused()), (3, 3));
     world.hear(&announcement);
@@ -117,7 +118,7 @@ fn deny_list_overrides_eviction_protection() {
     let answer = verified.announce(world.now);
     world.probe_answers(&verified, &answer);
     world.meet(&mut configured);
-    world.handle(Event::NeighbourUp(me));
+    world.handle(Input::NeighbourUp(me));
     world.meet(&mut near);
     let effects = world.access(deny(&[verified.id(), configured.id(), near.id()]));
     assert_eq!(forgotten(&effects).len(), 3);
@@ -132,11 +133,11 @@ fn denying_the_last_neighbour_isolates_the_node() {
     assert!(!world.node.is_isolated());
     world.access(deny(&[neighbour]));
     assert!(world.node.is_isolated() && world.node.view().neighbours.is_empty());
-    world.handle(Event::NeighbourUp(neighbour));
+    world.handle(Input::NeighbourUp(neighbour));
     assert!(world.node.is_isolated(), "gossip may have it for a moment longer");
-    world.handle(Event::NeighbourDown(neighbour));
+    world.handle(Input::NeighbourDown(neighbour));
     world.access(AccessList::default());
-    world.handle(Event::NeighbourUp(neighbour));
+    world.handle(Input::NeighbourUp(neighbour));
     assert!(!world.node.is_isolated());
 }
 
@@ -144,8 +145,8 @@ fn denying_the_last_neighbour_isolates_the_node() {
 fn denied_neighbour_loses_protection_unless_configured() {
     let (configured, other) = (Peer::new(1).id(), Peer::new(2).id());
     let mut world = World::settled_with(|config| config.configured = [configured].into());
-    world.handle(Event::NeighbourUp(configured));
-    world.handle(Event::NeighbourUp(other));
+    world.handle(Input::NeighbourUp(configured));
+    world.handle(Input::NeighbourUp(other));
     world.access(deny(&[configured, other]));
     world.access(AccessList::default());
     assert!(world.node.table.is_protected(&configured));
@@ -156,7 +157,7 @@ fn denied_neighbour_loses_protection_unless_configured() {
 fn denying_an_introducer_removes_its_peers_and_resyncs() {
     let (mut synthetic, mut real, liar) = (Peer::new(1), Peer::new(2), Peer::new(3).id());
     let mut world = World::settled();
-    world.handle(Event::NeighbourUp(liar));
+    world.handle(Input::NeighbourUp(liar));
     world.told_by(liar, &mut synthetic);
     world.told_by(liar, &mut real);
     let answer = real.announce(world.now);
@@ -193,9 +194,9 @@ fn denied_peer_is_not_probed_and_its_answer_is_ignored() {
     assert!(dialled.iter().any(|(_, effect)| probed(std::slice::from_ref(effect)) == [peer.id()]));
     world.access(deny(&[peer.id()]));
     let answer = peer.announce(world.now);
-    let answered = world.handle(Event::Probed { peer: peer.id(), answer: Ok(unverified(&answer)) });
+    let answered = world.handle(Input::Probed { peer: peer.id(), answer: Ok(unverified(&answer)) });
     assert!(!world.has(&peer));
-    assert!(!answered.iter().any(|effect| matches!(effect, Effect::Join(_))));
+    assert!(!answered.iter().any(|effect| matches!(effect, Output::Connect(_))));
     let later = world.run_for(secs(600));
     assert!(later.iter().all(|(_, effect)| probed(std::slice::from_ref(effect)).is_empty()));
 }
@@ -205,9 +206,9 @@ fn denied_lost_neighbour_is_not_redialled() {
     let looked_for = |is_denied: bool| {
         let mut peer = Peer::new(1);
         let mut world = World::settled();
-        world.handle(Event::NeighbourUp(peer.id()));
+        world.handle(Input::NeighbourUp(peer.id()));
         world.meet(&mut peer);
-        world.handle(Event::NeighbourDown(peer.id()));
+        world.handle(Input::NeighbourDown(peer.id()));
         if is_denied {
             world.access(deny(&[peer.id()]));
         }
@@ -231,7 +232,7 @@ fn readmitted_peer_is_accepted_at_once() {
     assert_eq!(asked_for_table(&effects), [world.neighbour()], "others still know it");
     world.told(&announcement, secs(10));
     assert!(world.has(&peer));
-    world.handle(Event::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
 }
 
 #[test]

@@ -5,8 +5,14 @@ use id_proto::{
     limits,
 };
 
-use super::fixture::{Peer, World, forge, gossip_message, millis, secret, secs};
-use crate::core::membership::{Effect, Event, News, Refusal};
+use super::{
+    fixture::{Peer, World, forge, gossip_message, millis, secret, secs},
+    recalls::recalled,
+};
+use crate::core::{
+    interface::{Input, Output},
+    membership::{News, Refusal},
+};
 
 /// The variant of an announcement in a gossip message.
 const ANNOUNCE: u8 = 0;
@@ -50,7 +56,7 @@ fn signed_announcement_enters_the_table() {
     let mut peer = Peer::new(1);
     let announcement = peer.announce(world.now);
     let effects = world.hear(&announcement);
-    let [Effect::Learned { entry, is_new: true }] = &effects[..] else { panic!("{effects:?}") };
+    let [Output::Learned { entry, is_new: true }] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(entry.announcement, announcement);
     assert_eq!((entry.source, entry.verified), (Source::Gossip, None));
     assert_eq!(world.n_refused(), 0);
@@ -64,7 +70,7 @@ fn newer_announcement_replaces_older() {
     world.advance(secs(5));
     let newer = peer.announce(world.now);
     let effects = world.hear(&newer);
-    assert!(matches!(&effects[..], [Effect::Learned { is_new: false, .. }]), "{effects:?}");
+    assert!(matches!(&effects[..], [Output::Learned { is_new: false, .. }]), "{effects:?}");
     assert_eq!(world.entry(&peer).announcement, newer);
     assert_eq!(world.entry(&peer).heard.age(world.now.mono), secs(0));
 }
@@ -86,7 +92,7 @@ fn every_bit_flip_is_refused() {
         altered[bit / 8] ^= 1 << (bit % 8);
         // Each comes from a different sender, or the forgery budget would skip most checks.
         let from = secret(2000 + bit as u16).public();
-        world.handle(Event::Gossip { message: &altered, from });
+        world.handle(Input::Gossip { message: &altered, from });
         assert_eq!(world.node.table_size(), 0, "bit {bit}");
         assert_eq!(world.n_refused(), bit as u64 + 1, "bit {bit}");
     }
@@ -253,11 +259,13 @@ fn synced_entries_pass_the_same_checks() {
     ];
     for (announcement, reason) in cases {
         let n_recalls = usize::from(reason == Refusal::Expired);
-        assert_eq!(world.told(&announcement, secs(0)).len(), n_recalls);
+        let effects = world.told(&announcement, secs(0));
+        // A recall is urgent, so a `GraftAll` precedes it.
+        assert_eq!((recalled(&effects).len(), effects.len()), (n_recalls, 2 * n_recalls));
         assert_eq!(world.refused(reason), 1);
     }
     assert_eq!(world.node.table_size(), 0);
-    world.handle(Event::Told { item: &[1, 2, 3], by: secret(5).public() });
+    world.handle(Input::Told { item: &[1, 2, 3], by: secret(5).public() });
     assert_eq!(world.refused(Refusal::UnknownVersion), 1);
 }
 

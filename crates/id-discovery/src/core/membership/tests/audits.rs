@@ -11,7 +11,10 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, probed, secs, unverified};
-use crate::core::membership::{Event, Refusal, SyncEnd};
+use crate::core::{
+    interface::Input,
+    membership::{Refusal, SyncEnd},
+};
 
 /// The allowance of a joining node, which is also the usual quota of this table size.
 const QUOTA: usize = 2048;
@@ -26,7 +29,7 @@ fn joiner() -> World {
         config.verify_gap = Some(secs(1));
     });
     world.tick();
-    world.handle(Event::NeighbourUp(world.neighbour()));
+    world.handle(Input::NeighbourUp(world.neighbour()));
     assert_eq!(world.node.syncs.source(), Some(world.neighbour()));
     world
 }
@@ -50,7 +53,7 @@ fn read(world: &mut World, n: usize, is_real: impl Fn(usize) -> bool) -> (usize,
         while seed % PAGE == 0 && world.node.pauses_sync(&by) {
             let peer = pending.remove(0);
             let answer = real.get(&peer).map(unverified).ok_or(id_client::FailKind::Timeout);
-            pending.extend(probed(&world.handle(Event::Probed { peer, answer })));
+            pending.extend(probed(&world.handle(Input::Probed { peer, answer })));
             n_dials += 1;
         }
         if seed % PAGE == 0 && !world.node.wants_more_of(&by) {
@@ -85,7 +88,7 @@ fn invented_peers_get_only_the_quota() {
 /// Starts another sync from the neighbour after `wait`, and returns the peers that are then dialled.
 fn sync_again(world: &mut World, wait: Duration) -> Vec<PublicKey> {
     let peer = world.neighbour();
-    world.handle(Event::Synced { peer, end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer, end: SyncEnd::Complete });
     world.advance(wait);
     world.node.syncs.want();
     let effects = world.tick();
@@ -105,7 +108,7 @@ fn sample_that_timed_out_earns_its_credit_in_a_later_sync() {
     let mut pending = again;
     while let Some(peer) = pending.pop() {
         let answer = Ok(unverified(&world.node.table.get(&peer).unwrap().announcement));
-        pending.extend(probed(&world.handle(Event::Probed { peer, answer })));
+        pending.extend(probed(&world.handle(Input::Probed { peer, answer })));
     }
     assert!(!world.node.pauses_sync(&by));
     let credit = world.node.audits.credit(&by);
@@ -122,7 +125,7 @@ fn silent_sample_is_dialled_three_times_and_earns_nothing() {
         // Another entry keeps the responder's record from expiring.
         world.node.audits.on_added(by, by, world.now.mono);
         for peer in sync_again(&mut world, secs(100)) {
-            world.handle(Event::Probed { peer, answer: Err(id_client::FailKind::Timeout) });
+            world.handle(Input::Probed { peer, answer: Err(id_client::FailKind::Timeout) });
             sampled.insert(peer);
             n_dials += 1;
         }
@@ -163,7 +166,7 @@ fn only_later_syncs_from_unproven_responders_are_throttled() {
         let peer = world.neighbour();
         assert!(!world.node.throttles_sync(&peer));
         read(&mut world, QUOTA, |_| is_real);
-        world.handle(Event::Synced { peer, end: SyncEnd::Complete });
+        world.handle(Input::Synced { peer, end: SyncEnd::Complete });
         assert_eq!(world.node.throttles_sync(&peer), !is_real);
     }
 }

@@ -9,8 +9,9 @@ use super::fixture::{
 };
 use crate::core::{
     Bucket, Rate,
+    interface::{Input, Output},
     membership::{
-        Effect, Event, MembershipConfig, OwnFacts, Refusal, SyncEnd,
+        MembershipConfig, OwnFacts, Refusal, SyncEnd,
         table::budgets::{AUTHOR_BURST, Budget, Budgets, MAX_BUDGETED_PEERS},
     },
 };
@@ -34,7 +35,7 @@ fn deliver(world: &mut World, seeds: std::ops::Range<u16>) -> usize {
 
 fn deliver_from(world: &mut World, from: PublicKey, seeds: std::ops::Range<u16>) -> usize {
     let new = announcements(world, seeds);
-    let is_new = |effect: &Effect| matches!(effect, Effect::Learned { is_new: true, .. });
+    let is_new = |effect: &Output| matches!(effect, Output::Learned { is_new: true, .. });
     new.iter().filter(|it| world.hear_from(from, it).iter().any(is_new)).count()
 }
 
@@ -183,10 +184,10 @@ fn own_announcements_stay_within_the_author_budget() {
     other.run_until(mine.now.mono);
     for step in 0_u16..4000 {
         let mut effects = match step % 40 {
-            0 => mine.handle(Event::NeighbourUp(secret(step + 1).public())),
+            0 => mine.handle(Input::NeighbourUp(secret(step + 1).public())),
             n if n % 7 == 0 => {
                 let blob_count = u64::from(step);
-                mine.handle(Event::OwnChanged(OwnFacts { blob_count, ..facts() }))
+                mine.handle(Input::OwnChanged(OwnFacts { blob_count, ..facts() }))
             }
             _ => Vec::new(),
         };
@@ -266,7 +267,7 @@ fn verification_refunds_the_insert_budget() {
     for seed in 1..=10 {
         let mut peer = Peer { seq: 200, ..Peer::new(seed) };
         let answer = peer.announce(world.now);
-        world.handle(Event::Probed { peer: peer.id(), answer: Ok(unverified(&answer)) });
+        world.handle(Input::Probed { peer: peer.id(), answer: Ok(unverified(&answer)) });
     }
     assert_eq!(deliver(&mut world, 600..700), usize::from(10 + BURST));
 }
@@ -349,7 +350,7 @@ fn joiner_accepts_at_most_max_joining_per_neighbour() {
             source: id_proto::Source::Gossip,
             verified_age: None,
         };
-        world.handle(Event::Told { item: &entry.encode(), by: other });
+        world.handle(Input::Told { item: &entry.encode(), by: other });
     }
     assert_eq!(world.node.table_size(), 1400 + usize::from(BURST), "another one brings its own");
 }
@@ -358,14 +359,14 @@ fn joiner_accepts_at_most_max_joining_per_neighbour() {
 fn join_allowance_ends_after_three_tables() {
     let mut world = World::settled_with(|config| config.max_entries = SMALL);
     for _ in 0..3 {
-        let mut done = world.handle(Event::Lagged);
+        let mut done = world.handle(Input::Lagged);
         done.extend(world.run_for(secs(2)).into_iter().map(|(_, effect)| effect));
         let asked = done.into_iter().find_map(|effect| match effect {
-            Effect::SyncFrom(peer) => Some(peer),
+            Output::SyncFrom(peer) => Some(peer),
             _ => None,
         });
         let peer = asked.unwrap_or(world.neighbour());
-        world.handle(Event::Synced { peer, end: SyncEnd::Complete });
+        world.handle(Input::Synced { peer, end: SyncEnd::Complete });
     }
     for announcement in announcements(&world, 1..500) {
         world.told(&announcement, secs(1));
@@ -389,7 +390,7 @@ fn neighbour_is_admitted_despite_a_flood() {
     let mut peer = Peer::new(600);
     world.hear(&peer.announce(world.now));
     assert!(!world.has(&peer));
-    world.handle(Event::NeighbourUp(peer.id()));
+    world.handle(Input::NeighbourUp(peer.id()));
     world.meet(&mut peer);
     assert_eq!(world.entry(&peer).introducer, peer.id(), "it stands for itself");
 }
@@ -408,7 +409,7 @@ fn full() -> (World, PublicKey) {
             source: id_proto::Source::Gossip,
             verified_age: None,
         };
-        world.handle(Event::Told { item: &entry.encode(), by: other });
+        world.handle(Input::Told { item: &entry.encode(), by: other });
     }
     assert!(world.node.table.is_full());
     world.run_for(secs(61));
@@ -445,7 +446,7 @@ fn neighbours_and_configured_peers_are_never_evicted() {
         config.configured.insert(configured.id());
     });
     let mut protected = [configured, Peer::new(2)];
-    world.handle(Event::NeighbourUp(protected[1].id()));
+    world.handle(Input::NeighbourUp(protected[1].id()));
     protected.iter_mut().for_each(|peer| drop(world.meet(peer)));
     for seed in 3..60 {
         world.advance(secs(1));
@@ -453,7 +454,7 @@ fn neighbours_and_configured_peers_are_never_evicted() {
         assert!(protected.iter().all(|peer| world.has(peer)));
     }
     // Protection ends when the peer stops being a neighbour.
-    world.handle(Event::NeighbourDown(protected[1].id()));
+    world.handle(Input::NeighbourDown(protected[1].id()));
     assert!(!world.node.table.is_protected(&protected[1].id()));
     assert!(world.node.table.is_protected(&protected[0].id()));
 }
@@ -464,16 +465,16 @@ fn peer_is_protected_only_while_configured() {
     let mut world = World::settled_with(|config| {
         config.configured.extend([named.id(), neighbour.id()]);
     });
-    world.handle(Event::NeighbourUp(neighbour.id()));
-    world.handle(Event::ConfiguredChanged([other.id()].into()));
+    world.handle(Input::NeighbourUp(neighbour.id()));
+    world.handle(Input::Configured([(other.id(), other.id().into())].into()));
     let is_protected = |world: &World| {
         [&named, &neighbour, &other].map(|peer| world.node.table.is_protected(&peer.id()))
     };
     assert_eq!(is_protected(&world), [false, true, true]);
-    world.handle(Event::NeighbourDown(neighbour.id()));
+    world.handle(Input::NeighbourDown(neighbour.id()));
     assert_eq!(is_protected(&world), [false, false, true]);
-    world.handle(Event::NeighbourUp(other.id()));
-    world.handle(Event::NeighbourDown(other.id()));
+    world.handle(Input::NeighbourUp(other.id()));
+    world.handle(Input::NeighbourDown(other.id()));
     assert_eq!(is_protected(&world), [false, false, true], "it is named still");
 }
 

@@ -6,7 +6,7 @@ use super::{
     fixture::{Peer, World, effects_of, probed, secs},
     recalls::recalled,
 };
-use crate::core::membership::Event;
+use crate::core::interface::Input;
 
 fn judge() -> World {
     World::settled_with(|config| config.verify_gap = Some(secs(3600)))
@@ -64,7 +64,7 @@ fn invented_peers_are_removed_within_the_limits_on_dials() {
 fn challenge_does_not_rely_on_the_dial_of_an_earlier_one() {
     let (mut world, mut peer) = (World::settled(), Peer::new(1));
     world.meet(&mut peer);
-    world.handle(Event::NeighbourUp(peer.id()));
+    world.handle(Input::NeighbourUp(peer.id()));
     world.silence(peer.id(), true);
     assert_eq!(probed(&effects_of(world.run_for(secs(2)))), [peer.id()]);
     let restarted = world.meet(&mut peer);

@@ -5,7 +5,10 @@ use std::time::Duration;
 use id_proto::{PeerAnnouncement, PeerState, SignedAnnouncement, Tags, iroh_base::TransportAddr};
 
 use super::fixture::{Peer, World, secs};
-use crate::core::membership::{Checkpoint, Checkpoints, Event};
+use crate::core::{
+    interface::Input,
+    membership::{Checkpoint, Checkpoints},
+};
 
 /// Returns a node that has saved one verified peer.
 fn saved() -> (World, Peer, Checkpoints) {
@@ -42,7 +45,7 @@ fn each_change_is_saved_once() {
     let changes: [fn(&mut World, &mut Peer); 8] = [
         |world, _| drop(world.meet(&mut Peer::new(2))),
         |world, peer| drop(world.hear_leave(&peer.leave(world.now))),
-        |world, peer| drop(world.handle(Event::NeighbourUp(peer.id()))),
+        |world, peer| drop(world.handle(Input::NeighbourUp(peer.id()))),
         |world, peer| announce(world, peer, |it| it.name = Some("cellar".to_owned())),
         |world, peer| {
             announce(world, peer, |it| it.addrs.push(TransportAddr::Ip(([10, 0, 0, 7], 7).into())))

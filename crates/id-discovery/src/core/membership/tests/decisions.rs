@@ -12,8 +12,8 @@ use super::fixture::{Peer, UNIX_START, announced, config, facts, millis, secret,
 use crate::core::{
     failure_detector::Findings,
     membership::{
-        Announcer, Budgets, ConfiguredPeers, Effect, Entry, Moment, Neighbours, Now, Outbox,
-        Refusal, SyncEnd, Syncs, Table, Topic,
+        Announcer, Budgets, ConfiguredPeers, Entry, Moment, Neighbours, Now, Outbox, Refusal,
+        SyncEnd, Syncs, Table, Topic,
         announce::Audience,
         liveness::{Decision, Liveness, Situation, challenges::Scope},
         peers::Records,
@@ -223,7 +223,7 @@ fn announcer_withholds_from_silent_neighbours_all_but_a_refutation() {
     let n_sent = |announcer: &mut Announcer, audience| {
         let mut out = Outbox::default();
         announcer.poll(&table, audience, at(announcer.next_due()), &mut out);
-        announced(&Vec::from_iter(out.outputs.into_iter().filter_map(Effect::of))).len()
+        announced(&out.outputs).len()
     };
     assert_eq!(n_sent(&mut announcer, Audience::Responsive), 1);
     let due = announcer.next_due();

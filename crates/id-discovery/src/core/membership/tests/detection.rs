@@ -8,8 +8,9 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, announced, effects_of, forgotten, millis, probed, secs};
-use crate::core::membership::{
-    DialReason, Effect, Event, MembershipConfig, Refusal, RemovalReason, SyncEnd,
+use crate::core::{
+    interface::{Input, Output, TopicOutput},
+    membership::{DialReason, MembershipConfig, Refusal, RemovalReason, SyncEnd},
 };
 
 /// Longer than the time to refute three accusers in a small network.
@@ -53,9 +54,10 @@ fn network_with(n: u16, configure: impl FnOnce(&mut MembershipConfig)) -> (World
     (world, peers)
 }
 
-fn suspected(effects: &[Effect]) -> Vec<PublicKey> {
-    let suspect = |effect: &Effect| match effect {
-        Effect::Broadcast(bytes) => match GossipMessage::decode(bytes).unwrap() {
+fn suspected(effects: &[Output]) -> Vec<PublicKey> {
+    let suspect = |effect: &Output| match effect {
+        Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
+        {
             GossipMessage::Suspect(suspicion) => Some(suspicion.verify().unwrap().suspect),
             _ => None,
         },
@@ -69,7 +71,7 @@ fn silent_neighbour_is_suspected_unless_isolated() {
     let (mut world, peers) = network(2);
     let silent = peers[0].id();
     assert!(world.silence(silent, true).is_empty(), "it is no neighbour");
-    world.handle(Event::NeighbourUp(silent));
+    world.handle(Input::NeighbourUp(silent));
     assert_eq!(suspected(&world.silence(silent, true)), [silent]);
     assert!(!world.node.is_isolated());
     let other = world.neighbour();
@@ -83,12 +85,12 @@ fn silent_neighbour_is_suspected_unless_isolated() {
 fn withheld_suspicions_are_sent_after_isolation_and_hold() {
     let (mut world, peers) = network(2);
     let (silent, other) = (peers[0].id(), world.neighbour());
-    world.handle(Event::NeighbourUp(silent));
+    world.handle(Input::NeighbourUp(silent));
     world.silence(other, true);
     assert_eq!(suspected(&world.silence(silent, true)), [], "it may be us");
     world.run_for(secs(1));
     let new = peers[1].id();
-    assert_eq!(suspected(&world.handle(Event::NeighbourUp(new))), [], "it may be recovering too");
+    assert_eq!(suspected(&world.handle(Input::NeighbourUp(new))), [], "it may be recovering too");
     world.run_for(secs(2));
     assert_eq!(suspected(&world.silence(new, false)), [silent]);
 }
@@ -155,7 +157,7 @@ fn large_network_verifies_no_fourth_suspicion() {
 fn stalled_node_neither_suspects_nor_removes_at_once() {
     let (mut world, mut peers) = network(9);
     let (suspect, silent) = (peers.pop().unwrap(), peers[0].id());
-    world.handle(Event::NeighbourUp(silent));
+    world.handle(Input::NeighbourUp(silent));
     peers.iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &suspect))));
     world.advance(secs(3));
     world.node.on_stall(secs(3), world.now);
@@ -211,10 +213,11 @@ fn only_the_first_retraction_extends_the_time_to_refute() {
 fn accuser_retracts_and_disregards_its_dial() {
     let (mut world, peers) = network(9);
     let slow = &peers[0];
-    world.handle(Event::NeighbourUp(slow.id()));
+    world.handle(Input::NeighbourUp(slow.id()));
     world.silence(slow.id(), true);
     assert_eq!(probed(&effects_of(world.run_for(secs(1)))), [slow.id()]);
-    let is_retraction = |effect: &Effect| matches!(effect, Effect::Broadcast(it) if it[0] == 3);
+    let is_retraction =
+        |effect: &Output| matches!(effect, Output::In(_, TopicOutput::Broadcast(it)) if it[0] == 3);
     assert!(world.silence(slow.id(), false).iter().any(is_retraction));
     assert!(!world.node.peers.is_suspect(&slow.id()));
     assert_eq!(suspected(&world.probe_fails(slow)), []);
@@ -239,7 +242,7 @@ fn node_of_a_large_network_stops_announcing_after_stalls_that_go_on() {
             world.node.on_links(&[], world.now);
         }
         world.advance(secs(5));
-        world.handle(Event::Tick);
+        world.handle(Input::Tick);
         let due = world.node.announcer.next_due();
         world.node.on_stall(secs(5), world.now);
         world.node.on_links(&[], world.now);
@@ -271,8 +274,8 @@ fn more_accusers_shorten_the_suspicion_timeout() {
             world.gossip(&accuser.suspect(&world, &dead));
         }
         let done = world.run_for(secs(90));
-        let gone = done.iter().find(|(_, effect)| matches!(effect, Effect::Forgotten { .. }));
-        let is_dial = |(_, effect): &(_, Effect)| matches!(effect, Effect::Probe(_));
+        let gone = done.iter().find(|(_, effect)| matches!(effect, Output::Forgotten { .. }));
+        let is_dial = |(_, effect): &(_, Output)| matches!(effect, Output::Probe(_));
         assert_eq!(done.iter().any(is_dial), n == 1, "a single suspicion needs a failed dial");
         assert!(gone.is_some_and(|(at, _)| *at - start <= within), "{n}: {gone:?}");
         let expected = gone.map(|_| (dead.id(), RemovalReason::ProbeFailed));
@@ -285,7 +288,7 @@ fn two_accusers_suffice_among_three_nodes() {
     let (mut world, mut peers) = network(2);
     assert_eq!(world.node.table.len(), 2);
     let dead = peers.pop().unwrap();
-    world.handle(Event::NeighbourUp(dead.id()));
+    world.handle(Input::NeighbourUp(dead.id()));
     world.silence(dead.id(), true);
     world.gossip(&peers[0].suspect(&world, &dead));
     assert_eq!(
@@ -344,7 +347,7 @@ fn peer_that_cannot_refute_is_not_removed() {
 fn responsive_neighbour_is_never_removed() {
     let (mut world, mut peers) = network(9);
     let suspect = peers.pop().unwrap();
-    world.handle(Event::NeighbourUp(suspect.id()));
+    world.handle(Input::NeighbourUp(suspect.id()));
     peers.iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &suspect))));
     world.run_for(secs(10));
     assert!(world.has(&suspect));
@@ -369,7 +372,7 @@ fn sole_accuser_removes_after_a_failed_dial() {
     let (mut world, peers) = network(9);
     let (dead, alive) = (&peers[0], &peers[1]);
     for peer in [dead, alive] {
-        world.handle(Event::NeighbourUp(peer.id()));
+        world.handle(Input::NeighbourUp(peer.id()));
         world.silence(peer.id(), true);
     }
     let asked = probed(&effects_of(world.run_for(secs(2))));
@@ -389,7 +392,7 @@ fn sole_accuser_removes_after_a_failed_dial() {
 fn refutation_outweighs_a_failed_dial() {
     let (mut world, mut peers) = network(9);
     let mut alive = peers.remove(0);
-    world.handle(Event::NeighbourUp(alive.id()));
+    world.handle(Input::NeighbourUp(alive.id()));
     world.silence(alive.id(), true);
     assert!(probed(&effects_of(world.run_for(secs(2)))).contains(&alive.id()));
     world.meet(&mut alive);
@@ -415,7 +418,7 @@ fn peer_that_an_earlier_release_does_not_list_is_challenged() {
             let announcement = world.entry(peer).announcement.clone();
             world.told(&announcement, world.now.mono);
         }
-        world.handle(Event::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
+        world.handle(Input::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
         match is_recent {
             true => assert_eq!(probed(&effects_of(world.run_for(secs(10)))), []),
             false => assert_fails_challenge(&mut world, &peers[0]),
@@ -475,10 +478,10 @@ fn timeout_of_an_older_dial_does_not_fail_a_challenge() {
 fn forgotten_neighbour_that_was_out_of_reach_is_not_redialled() {
     let (mut world, peers) = network(1);
     let peer = peers[0].id();
-    world.handle(Event::NeighbourUp(peer));
+    world.handle(Input::NeighbourUp(peer));
     [peer, world.neighbour()]
         .into_iter()
-        .for_each(|it| drop(world.handle(Event::NeighbourDown(it))));
+        .for_each(|it| drop(world.handle(Input::NeighbourDown(it))));
     world.run_for(secs(10));
     world.node.forget(&peer, world.now);
     assert_eq!(probed(&effects_of(world.run_for(secs(600)))), []);

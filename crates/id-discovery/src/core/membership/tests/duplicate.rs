@@ -8,9 +8,12 @@ use id_proto::{
 };
 
 use super::fixture::{
-    UNIX_START, World, announced, config, facts, forge, gossip_message, millis, secret, secs,
+    UNIX_START, World, announced, config, facts, forge, gossip_message, millis, secret, secs, start,
 };
-use crate::core::membership::{Effect, Event, Membership, Now, OwnFacts, floor_without_record};
+use crate::core::{
+    interface::{Input, Output, TopicOutput},
+    membership::{Membership, Now, OwnFacts, floor_without_record},
+};
 
 /// Nodes with the same key, in a network that delivers each one's messages to the other.
 struct Clones {
@@ -40,20 +43,20 @@ impl Clones {
     fn start(&mut self, facts: OwnFacts) {
         let now = at(self.now);
         let floor = floor_without_record(now.unix);
-        let (mut node, _) = Membership::new(secret(0), config(), facts, floor, now);
-        let effects = node.handle(Event::NeighbourUp(neighbour()), now);
+        let (mut node, _) = start(secret(0), config(), facts, floor, now);
+        let effects = node.handle(Input::NeighbourUp(neighbour()), now);
         self.nodes.push(node);
         self.carry(self.nodes.len() - 1, effects);
     }
 
-    fn carry(&mut self, from: usize, effects: Vec<Effect>) {
+    fn carry(&mut self, from: usize, effects: Vec<Output>) {
         let newest = self.said.iter().map(|(.., it)| it.seq).max().unwrap_or_default();
         let believed = announced(&effects).into_iter().filter(|it| it.seq > newest);
         self.said.extend(believed.map(|it| (from, self.now, it)));
         for effect in effects {
-            let Effect::Broadcast(message) = effect else { continue };
+            let Output::In(_, TopicOutput::Broadcast(message)) = effect else { continue };
             for to in (0..self.nodes.len()).filter(|to| *to != from) {
-                let event = Event::Gossip { message: &message, from: neighbour() };
+                let event = Input::Gossip { message: &message, from: neighbour() };
                 let effects = self.nodes[to].handle(event, at(self.now));
                 self.nodes[to].check_invariants(at(self.now));
                 self.carry(to, effects);
@@ -70,7 +73,7 @@ impl Clones {
                 break;
             }
             self.now = self.now.max(due);
-            let effects = self.nodes[node].handle(Event::Tick, at(self.now));
+            let effects = self.nodes[node].handle(Input::Tick, at(self.now));
             self.carry(node, effects);
         }
         self.now = end;
@@ -164,7 +167,7 @@ fn yielding_node_resumes_when_the_other_is_gone() {
         twins.start(port(2));
         twins.run_for(secs(200));
         if says_goodbye {
-            let effects = twins.nodes[0].handle(Event::Leaving, at(twins.now));
+            let effects = twins.nodes[0].handle(Input::Leaving, at(twins.now));
             twins.carry(0, effects);
         }
         twins.nodes.remove(0);
@@ -182,8 +185,11 @@ fn yielding_node_sends_no_leave() {
     twins.run_for(secs(100));
     twins.start(port(2));
     twins.run_for(secs(200));
-    let effects = twins.nodes[1].handle(Event::Leaving, at(twins.now));
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Broadcast(_))), "{effects:?}");
+    let effects = twins.nodes[1].handle(Input::Leaving, at(twins.now));
+    assert!(
+        !effects.iter().any(|effect| matches!(effect, Output::In(_, TopicOutput::Broadcast(_)))),
+        "{effects:?}"
+    );
 }
 
 /// Returns a node whose sequence numbers are those of a start a minute later.

@@ -4,7 +4,7 @@ use super::{
     detection::network,
     fixture::{Peer, World, secs},
 };
-use crate::core::{PeerEvent, membership::Event};
+use crate::core::{PeerEvent, interface::Input};
 
 /// Returns the events of the last input, each with the peer's seed.
 pub(super) fn told(world: &mut World) -> Vec<(&'static str, u16)> {
@@ -89,6 +89,6 @@ fn denied_peer_is_reported_lost() {
         deny: [peers[0].id()].into(),
         ..crate::core::access::AccessList::default()
     };
-    world.handle(Event::AccessChanged(std::sync::Arc::new(list)));
+    world.handle(Input::AccessChanged(std::sync::Arc::new(list)));
     assert_eq!(told(&mut world), [("lost", 1)]);
 }

@@ -6,7 +6,10 @@ use id_client::FailKind;
 use id_proto::{Network, PeerState};
 
 use super::fixture::{Peer, World, effects_of, forgotten, millis, probed, secret, secs};
-use crate::core::membership::{Event, Refusal, RemovalReason};
+use crate::core::{
+    interface::Input,
+    membership::{Refusal, RemovalReason},
+};
 
 /// Returns a settled node and a stale peer whose probe is in flight.
 fn probing() -> (World, Peer) {
@@ -144,7 +147,7 @@ fn isolated_node_expires_no_peers() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    world.handle(Event::NeighbourDown(world.neighbour()));
+    world.handle(Input::NeighbourDown(world.neighbour()));
     assert!(world.node.is_isolated() && world.node.view().isolated);
     assert!(probed(&effects_of(world.run_for(secs(24 * 3600)))).is_empty());
     assert!(world.has(&peer));
@@ -155,16 +158,16 @@ fn expiry_resumes_after_isolation() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    world.handle(Event::NeighbourDown(world.neighbour()));
+    world.handle(Input::NeighbourDown(world.neighbour()));
     world.run_for(secs(3600));
-    world.handle(Event::NeighbourUp(world.neighbour()));
+    world.handle(Input::NeighbourUp(world.neighbour()));
     assert_eq!(probed(&effects_of(world.run_for(secs(60)))), [peer.id()]);
 }
 
 #[test]
 fn probe_failure_during_isolation_is_ignored() {
     let (mut world, peer) = probing();
-    world.handle(Event::NeighbourDown(world.neighbour()));
+    world.handle(Input::NeighbourDown(world.neighbour()));
     world.probe_fails(&peer);
     assert!(world.has(&peer));
 }
@@ -217,7 +220,7 @@ fn queued_probe_starts_when_a_slot_frees() {
     let mut in_flight = probed(&effects_of(world.run_for(secs(181))));
     assert_eq!(in_flight.len(), 2);
     for _ in 0..5 {
-        let event = Event::Probed { peer: in_flight.remove(0), answer: Err(FailKind::Timeout) };
+        let event = Input::Probed { peer: in_flight.remove(0), answer: Err(FailKind::Timeout) };
         in_flight.extend(probed(&world.handle(event)));
     }
     assert_eq!(world.node.table_size(), 0, "all within one sweep");
@@ -233,7 +236,7 @@ fn peer_heard_while_queued_is_not_probed() {
     let first = probed(&effects_of(world.run_for(secs(181))));
     let waiting = peers.iter_mut().find(|peer| peer.id() != first[0]).unwrap();
     world.meet(waiting);
-    let effects = world.handle(Event::Probed { peer: first[0], answer: Err(FailKind::Timeout) });
+    let effects = world.handle(Input::Probed { peer: first[0], answer: Err(FailKind::Timeout) });
     assert!(probed(&effects).is_empty());
 }
 
@@ -258,7 +261,7 @@ fn abandoned_slot_is_reused_at_once() {
     let first = probed(&effects_of(world.run_for(secs(181))))[0];
     // This delay makes the next probe time out between two sweeps.
     world.run_for(secs(30));
-    let effects = world.handle(Event::Probed { peer: first, answer: Err(FailKind::Timeout) });
+    let effects = world.handle(Input::Probed { peer: first, answer: Err(FailKind::Timeout) });
     let second = probed(&effects)[0];
     world.advance(secs(59));
     assert!(probed(&world.tick()).is_empty());
@@ -323,7 +326,7 @@ fn isolated_node_loses_a_few_strangers_only_while_it_is_online() {
         let (mut world, peer) = probing();
         assert!(!world.node.is_private());
         (0..n_others).for_each(|seed| drop(world.meet(&mut Peer::new(10 + seed))));
-        world.handle(Event::NeighbourDown(world.neighbour()));
+        world.handle(Input::NeighbourDown(world.neighbour()));
         world.node.set_online(is_online);
         world.probe_fails(&peer);
         assert_eq!(world.has(&peer), is_kept, "online: {is_online}, {n_others} others");

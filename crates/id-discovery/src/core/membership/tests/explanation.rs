@@ -12,8 +12,9 @@ use super::fixture::{
     Peer, VERIFY_GAP, World, effects_of, forge, gossip_message, probed, secret, secs,
 };
 use crate::core::{
+    interface::Input,
     membership::{
-        Event, Refusal,
+        Refusal,
         table::{budgets::AUTHOR_BURST, refusals::MAX_REFUSED, tombstones::MAX_DEPARTED},
     },
     timings::RECONNECT,
@@ -86,7 +87,7 @@ fn private_network_shows_the_budget_of_a_member() {
 fn self_introduced_peer_has_no_introducer() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
-    world.handle(Event::NeighbourUp(peer.id()));
+    world.handle(Input::NeighbourUp(peer.id()));
     world.meet(&mut peer);
     let shown = explained(&mut world, peer.id());
     assert!(shown.is_neighbour);
@@ -203,7 +204,7 @@ fn isolated_node_predicts_no_dials() {
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
     let neighbour = world.neighbour();
-    world.handle(Event::NeighbourDown(neighbour));
+    world.handle(Input::NeighbourDown(neighbour));
     assert_eq!(next_dial(&mut world, peer.id()), None);
 }
 
@@ -262,7 +263,7 @@ fn lost_peer_is_shown_until_abandoned() {
 
     effects_of(world.run_for(next.after));
     assert_eq!(next_dial(&mut world, peer.id()).unwrap().1, "under_way");
-    let refused = Event::Probed { peer: peer.id(), answer: Err(FailKind::Refused) };
+    let refused = Input::Probed { peer: peer.id(), answer: Err(FailKind::Refused) };
     world.handle(refused);
     assert_eq!(last_dial(&mut world, peer.id()).unwrap(), (Duration::ZERO, "refused".to_owned()));
     world.advance(RECONNECT.lost_for);
@@ -275,8 +276,8 @@ fn former_neighbour_is_not_lost_while_heard() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    world.handle(Event::NeighbourUp(peer.id()));
-    world.handle(Event::NeighbourDown(peer.id()));
+    world.handle(Input::NeighbourUp(peer.id()));
+    world.handle(Input::NeighbourDown(peer.id()));
     assert!(explained(&mut world, peer.id()).lost.is_none());
     world.advance(secs(46));
     assert!(explained(&mut world, peer.id()).lost.is_some());

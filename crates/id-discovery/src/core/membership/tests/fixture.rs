@@ -12,11 +12,10 @@ use id_proto::{
 use crate::core::{
     PeerEvent,
     failure_detector::Findings,
+    interface::{Input, Output, TopicOutput},
     membership::{
-        Effect, Entry, Event, Membership, MembershipConfig, Now, OwnFacts, Refusal, RemovalReason,
-        SyncEnd,
+        Entry, Membership, MembershipConfig, Now, OwnFacts, Refusal, RemovalReason, SyncEnd,
     },
-    overlay::Output,
 };
 
 /// Unix time at the zero of the node's own clock.
@@ -46,6 +45,27 @@ pub(super) fn secret(seed: u16) -> SecretKey {
     let mut bytes = [7; 32];
     bytes[..2].copy_from_slice(&seed.to_le_bytes());
     SecretKey::from_bytes(&bytes)
+}
+
+/// Starts a membership, and returns it with its first outputs.
+pub(super) fn start(
+    key: SecretKey,
+    config: MembershipConfig,
+    facts: OwnFacts,
+    seq_floor: u64,
+    now: Now,
+) -> (Membership, Vec<Output>) {
+    let mut node = Membership::start(key, config, facts, seq_floor, now);
+    let outputs = node.take_outputs();
+    (node, outputs)
+}
+
+impl Membership {
+    /// Handles one input, and returns its outputs.
+    pub(super) fn handle(&mut self, input: Input<'_>, now: Now) -> Vec<Output> {
+        self.take(input, now);
+        self.take_outputs()
+    }
 }
 
 /// A scripted peer.
@@ -136,7 +156,7 @@ pub(super) struct World {
     pub(super) node: Membership,
     pub(super) now: Now,
     /// The effects of the start.
-    pub(super) first: Vec<Effect>,
+    pub(super) first: Vec<Output>,
     n_events: usize,
     /// The peer events of the last input.
     pub(super) events: Vec<PeerEvent>,
@@ -152,7 +172,7 @@ impl World {
         let mut config = config();
         configure(&mut config);
         let now = Now { mono: Duration::ZERO, unix: UNIX_START };
-        let (node, first) = Membership::new(secret(0), config, facts(), 0, now);
+        let (node, first) = start(secret(0), config, facts(), 0, now);
         Self { node, now, first, n_events: 0, events: Vec::new() }
     }
 
@@ -165,8 +185,8 @@ impl World {
         let mut world = Self::with(configure);
         let neighbour = world.neighbour();
         world.tick();
-        world.handle(Event::NeighbourUp(neighbour));
-        world.handle(Event::Synced { peer: neighbour, end: SyncEnd::Complete });
+        world.handle(Input::NeighbourUp(neighbour));
+        world.handle(Input::Synced { peer: neighbour, end: SyncEnd::Complete });
         world
     }
 
@@ -181,10 +201,10 @@ impl World {
         self.now.unix += by;
     }
 
-    pub(super) fn handle(&mut self, event: Event<'_>) -> Vec<Effect> {
+    pub(super) fn handle(&mut self, input: Input<'_>) -> Vec<Output> {
         self.node.out.outputs.retain(|it| !matches!(it, Output::Emit(_)));
         self.events.clear();
-        self.node.take(event.into(), self.now);
+        self.node.take(input, self.now);
         let effects = self.take_effects();
         self.n_events += 1;
         if self.node.table_size() <= LARGE || self.n_events.is_multiple_of(LARGE) {
@@ -194,31 +214,31 @@ impl World {
     }
 
     /// Reports that a neighbour has fallen silent or recovered.
-    pub(super) fn silence(&mut self, peer: PublicKey, is_silent: bool) -> Vec<Effect> {
+    pub(super) fn silence(&mut self, peer: PublicKey, is_silent: bool) -> Vec<Output> {
         let (silent, recovered) =
             if is_silent { (vec![peer], vec![]) } else { (vec![], vec![peer]) };
         self.node.on_findings(&Findings { silent, recovered, pings: Vec::new() }, self.now);
         self.take_effects()
     }
 
-    /// Takes the node's outputs, and keeps its events.
-    pub(super) fn take_effects(&mut self) -> Vec<Effect> {
+    /// Takes the node's outputs, and moves the peer events among them to [`Self::events`].
+    pub(super) fn take_effects(&mut self) -> Vec<Output> {
         let mut effects = Vec::new();
         for output in self.node.take_outputs() {
             match output {
                 Output::Emit(event) => self.events.push(event),
-                output => effects.extend(Effect::of(output)),
+                output => effects.push(output),
             }
         }
         effects
     }
 
-    pub(super) fn tick(&mut self) -> Vec<Effect> {
-        self.handle(Event::Tick)
+    pub(super) fn tick(&mut self) -> Vec<Output> {
+        self.handle(Input::Tick)
     }
 
     /// Advances to `mono`, with a tick at every deadline. Returns the effects and their times.
-    pub(super) fn run_until(&mut self, mono: Duration) -> Vec<(Duration, Effect)> {
+    pub(super) fn run_until(&mut self, mono: Duration) -> Vec<(Duration, Output)> {
         let mut done = Vec::new();
         while self.node.next_deadline() <= mono {
             let wait = self.node.next_deadline().saturating_sub(self.now.mono);
@@ -229,14 +249,14 @@ impl World {
         done
     }
 
-    pub(super) fn run_for(&mut self, time: Duration) -> Vec<(Duration, Effect)> {
+    pub(super) fn run_for(&mut self, time: Duration) -> Vec<(Duration, Output)> {
         self.run_until(self.now.mono + time)
     }
 
     /// Delivers a gossip message from the neighbour.
-    pub(super) fn gossip(&mut self, message: &[u8]) -> Vec<Effect> {
+    pub(super) fn gossip(&mut self, message: &[u8]) -> Vec<Output> {
         let from = self.neighbour();
-        self.handle(Event::Gossip { message, from })
+        self.handle(Input::Gossip { message, from })
     }
 
     /// Delivers an announcement from the neighbour `from`.
@@ -244,24 +264,24 @@ impl World {
         &mut self,
         from: PublicKey,
         announcement: &SignedAnnouncement,
-    ) -> Vec<Effect> {
-        self.handle(Event::Gossip { message: &GossipMessage::announce(announcement), from })
+    ) -> Vec<Output> {
+        self.handle(Input::Gossip { message: &GossipMessage::announce(announcement), from })
     }
 
-    pub(super) fn hear(&mut self, announcement: &SignedAnnouncement) -> Vec<Effect> {
+    pub(super) fn hear(&mut self, announcement: &SignedAnnouncement) -> Vec<Output> {
         self.gossip(&GossipMessage::announce(announcement))
     }
 
-    pub(super) fn hear_leave(&mut self, leave: &SignedLeave) -> Vec<Effect> {
+    pub(super) fn hear_leave(&mut self, leave: &SignedLeave) -> Vec<Output> {
         self.gossip(&GossipMessage::leave(leave))
     }
 
     /// Delivers a sync entry that the neighbour last heard `age` ago.
-    pub(super) fn told(&mut self, announcement: &SignedAnnouncement, age: Duration) -> Vec<Effect> {
+    pub(super) fn told(&mut self, announcement: &SignedAnnouncement, age: Duration) -> Vec<Output> {
         let announcement = announcement.clone();
         let entry = PeerEntry { announcement, age, source: Source::Gossip, verified_age: None };
         let by = self.neighbour();
-        self.handle(Event::Told { item: &entry.encode(), by })
+        self.handle(Input::Told { item: &entry.encode(), by })
     }
 
     /// Delivers a fresh announcement of the peer, and asserts that it is accepted.
@@ -272,16 +292,16 @@ impl World {
         announcement
     }
 
-    pub(super) fn probe_fails(&mut self, peer: &Peer) -> Vec<Effect> {
-        self.handle(Event::Probed { peer: peer.id(), answer: Err(FailKind::Timeout) })
+    pub(super) fn probe_fails(&mut self, peer: &Peer) -> Vec<Output> {
+        self.handle(Input::Probed { peer: peer.id(), answer: Err(FailKind::Timeout) })
     }
 
     pub(super) fn probe_answers(
         &mut self,
         peer: &Peer,
         answer: &SignedAnnouncement,
-    ) -> Vec<Effect> {
-        self.handle(Event::Probed { peer: peer.id(), answer: Ok(unverified(answer)) })
+    ) -> Vec<Output> {
+        self.handle(Input::Probed { peer: peer.id(), answer: Ok(unverified(answer)) })
     }
 
     pub(super) fn has(&self, peer: &Peer) -> bool {
@@ -301,34 +321,35 @@ impl World {
     }
 }
 
-pub(super) fn probed(effects: &[Effect]) -> Vec<PublicKey> {
-    let probe = |effect: &Effect| match effect {
-        Effect::Probe(addr) => Some(addr.id),
+pub(super) fn probed(effects: &[Output]) -> Vec<PublicKey> {
+    let probe = |effect: &Output| match effect {
+        Output::Probe(addr) => Some(addr.id),
         _ => None,
     };
     effects.iter().filter_map(probe).collect()
 }
 
-pub(super) fn asked_for_table(effects: &[Effect]) -> Vec<PublicKey> {
-    let sync = |effect: &Effect| match effect {
-        Effect::SyncFrom(peer) => Some(*peer),
+pub(super) fn asked_for_table(effects: &[Output]) -> Vec<PublicKey> {
+    let sync = |effect: &Output| match effect {
+        Output::SyncFrom(peer) => Some(*peer),
         _ => None,
     };
     effects.iter().filter_map(sync).collect()
 }
 
-pub(super) fn forgotten(effects: &[Effect]) -> Vec<(PublicKey, RemovalReason)> {
-    let forgotten = |effect: &Effect| match effect {
-        Effect::Forgotten { peer, reason } => Some((*peer, *reason)),
+pub(super) fn forgotten(effects: &[Output]) -> Vec<(PublicKey, RemovalReason)> {
+    let forgotten = |effect: &Output| match effect {
+        Output::Forgotten { peer, reason } => Some((*peer, *reason)),
         _ => None,
     };
     effects.iter().filter_map(forgotten).collect()
 }
 
 /// Returns the broadcast announcements.
-pub(super) fn announced(effects: &[Effect]) -> Vec<PeerAnnouncement> {
-    let announcement = |effect: &Effect| match effect {
-        Effect::Broadcast(bytes) => match GossipMessage::decode(bytes).unwrap() {
+pub(super) fn announced(effects: &[Output]) -> Vec<PeerAnnouncement> {
+    let announcement = |effect: &Output| match effect {
+        Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
+        {
             GossipMessage::Announce(announcement) => Some(announcement.claimed().clone()),
             _ => None,
         },
@@ -337,6 +358,6 @@ pub(super) fn announced(effects: &[Effect]) -> Vec<PeerAnnouncement> {
     effects.iter().filter_map(announcement).collect()
 }
 
-pub(super) fn effects_of(done: Vec<(Duration, Effect)>) -> Vec<Effect> {
+pub(super) fn effects_of(done: Vec<(Duration, Output)>) -> Vec<Output> {
     done.into_iter().map(|(_, effect)| effect).collect()
 }

@@ -5,7 +5,10 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, forge, gossip_message, millis, secret, secs};
-use crate::core::membership::{Effect, Event, Refusal, table::budgets::MAX_BUDGETED_PEERS};
+use crate::core::{
+    interface::{Input, Output},
+    membership::{Refusal, table::budgets::MAX_BUDGETED_PEERS},
+};
 
 /// The burst of forgeries in unknown names per neighbour.
 const STRANGERS: u64 = 64;
@@ -26,7 +29,7 @@ fn forged(announcement: &SignedAnnouncement) -> Vec<u8> {
 fn flood(world: &mut World, from: PublicKey, peer: &mut Peer, n: u64) {
     for _ in 0..n {
         let message = forged(&peer.announce(world.now));
-        assert!(world.handle(Event::Gossip { message: &message, from }).is_empty());
+        assert!(world.handle(Input::Gossip { message: &message, from }).is_empty());
     }
 }
 
@@ -35,8 +38,8 @@ fn counted(world: &World) -> (u64, u64) {
     (world.refused(Refusal::BadSignature), world.refused(Refusal::SignatureBudget))
 }
 
-fn is_learned(effects: &[Effect]) -> bool {
-    effects.iter().any(|effect| matches!(effect, Effect::Learned { .. }))
+fn is_learned(effects: &[Output]) -> bool {
+    effects.iter().any(|effect| matches!(effect, Output::Learned { .. }))
 }
 
 /// Returns a sync entry that is signed with another key.
@@ -99,7 +102,7 @@ fn known_peers_are_accepted_during_a_flood() {
     let mut world = World::settled();
     let (from, mut known, mut neighbour) = (world.neighbour(), Peer::new(1), Peer::new(2));
     world.meet(&mut known);
-    world.handle(Event::NeighbourUp(neighbour.id()));
+    world.handle(Input::NeighbourUp(neighbour.id()));
     flood(&mut world, from, &mut Peer::new(3), 2_000);
     world.meet(&mut known);
     // A neighbour is known before it has announced itself.
@@ -148,7 +151,7 @@ fn sixteen_forged_entries_block_a_responder() {
     world.meet(&mut known);
     for seed in 2..102 {
         let item = forged_entry(Peer::new(seed).announce(world.now));
-        assert!(world.handle(Event::Told { item: &item, by }).is_empty());
+        assert!(world.handle(Input::Told { item: &item, by }).is_empty());
     }
     assert_eq!(counted(&world), (SYNCED, 100 - SYNCED));
     let news = known.announce(world.now);

@@ -11,8 +11,9 @@ use id_proto::{
 use super::fixture::{Peer, VERIFY_GAP, World, effects_of, forge, forgotten, probed, secret, secs};
 use crate::core::{
     AccessList,
+    interface::{Input, Output, TopicOutput},
     membership::{
-        Effect, Event, MembershipConfig, Refusal, RemovalReason,
+        MembershipConfig, Refusal, RemovalReason,
         Verdict::{self, New, Newer, Refused},
     },
 };
@@ -37,10 +38,10 @@ fn settled_with(configure: impl FnOnce(&mut MembershipConfig)) -> World {
 }
 
 impl World {
-    fn import_by(&mut self, by: PublicKey, signed: &[u8]) -> (Verdict, Vec<Effect>) {
-        let effects = self.handle(Event::Handed { signed, by });
+    fn import_by(&mut self, by: PublicKey, signed: &[u8]) -> (Verdict, Vec<Output>) {
+        let effects = self.handle(Input::Handed { signed, by });
         let judged = effects.iter().filter_map(|effect| match effect {
-            Effect::Judged(verdict) => Some(*verdict),
+            Output::Judged(verdict) => Some(*verdict),
             _ => None,
         });
         let judged: Vec<_> = judged.collect();
@@ -68,13 +69,13 @@ fn import_is_accepted_with_the_operator_as_source() {
     let announcement = peer.announce(world.now);
     let (verdict, effects) = world.import_by(operator(), announcement.bytes());
     assert_eq!(verdict, New);
-    assert!(effects.iter().any(|effect| matches!(effect, Effect::Learned { is_new: true, .. })));
+    assert!(effects.iter().any(|effect| matches!(effect, Output::Learned { is_new: true, .. })));
     let entry = world.entry(&peer);
     assert_eq!(entry.announcement, announcement);
     assert_eq!((entry.source, entry.introducer), (Source::Told(operator()), operator()));
     assert_eq!(entry.verified, None, "nobody's word verifies anybody");
     assert!(
-        !effects.iter().any(|effect| matches!(effect, Effect::Broadcast(_))),
+        !effects.iter().any(|effect| matches!(effect, Output::In(_, TopicOutput::Broadcast(_)))),
         "nor is it spread"
     );
     assert_eq!((world.node.out.stats.believed, world.n_refused()), (1, 0));
@@ -174,11 +175,11 @@ fn only_admitted_operators_may_import() {
     assert_eq!(world.import_by(neighbour, announcement.bytes()).0, refused);
     assert_eq!(world.import_by(neighbour, b"not even looked at").0, refused);
     let denied = AccessList { deny: [operator()].into(), ..operators() };
-    world.handle(Event::AccessChanged(Arc::new(denied)));
+    world.handle(Input::AccessChanged(Arc::new(denied)));
     assert_eq!(world.import(&announcement), refused);
     assert!(!world.has(&peer));
     assert_eq!((world.refused(Refusal::Denied), world.n_refused()), (3, 3));
-    world.handle(Event::AccessChanged(Arc::new(operators())));
+    world.handle(Input::AccessChanged(Arc::new(operators())));
     assert_eq!(world.import(&announcement), New);
 }
 
@@ -187,10 +188,10 @@ fn imports_are_removed_on_denial_but_not_on_demotion() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let announcement = peer.announce(world.now);
     world.import(&announcement);
-    world.handle(Event::AccessChanged(Arc::new(AccessList::default())));
+    world.handle(Input::AccessChanged(Arc::new(AccessList::default())));
     assert!(world.has(&peer));
     let denied = AccessList { deny: [operator()].into(), ..AccessList::default() };
-    let effects = world.handle(Event::AccessChanged(Arc::new(denied)));
+    let effects = world.handle(Input::AccessChanged(Arc::new(denied)));
     assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::Denied)]);
 }
 
@@ -250,7 +251,7 @@ fn imported_peer_is_verified() {
     let effects = effects_of(world.run_for(secs(60)));
     assert!(probed(&effects).contains(&peer.id()));
     let dials = effects.iter().filter_map(|effect| match effect {
-        Effect::Probe(addr) => Some(addr.addrs.len()),
+        Output::Probe(addr) => Some(addr.addrs.len()),
         _ => None,
     });
     assert!(dials.into_iter().all(|n_addrs| n_addrs == 1), "the operator's word opens no place");

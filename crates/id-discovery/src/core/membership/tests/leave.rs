@@ -10,9 +10,12 @@ use id_proto::{
 use super::fixture::{
     Peer, World, announced, forge, forgotten, gossip_message, millis, probed, secret, secs,
 };
-use crate::core::membership::{
-    Effect, Entry, Event, Now, Refusal, Removal, RemovalReason,
-    table::tombstones::{MAX_DEPARTED, Tombstones},
+use crate::core::{
+    interface::{Input, Output, TopicOutput},
+    membership::{
+        Entry, Now, Refusal, Removal, RemovalReason,
+        table::tombstones::{MAX_DEPARTED, Tombstones},
+    },
 };
 
 /// The maximum number of tombstones in these tests.
@@ -146,9 +149,9 @@ fn tombstone_outlasts_replays_at_any_interval() {
 #[test]
 fn leaving_node_sends_a_leave_and_stops_announcing() {
     let mut world = World::settled();
-    let effects = world.handle(Event::Leaving);
+    let effects = world.handle(Input::Leaving);
     let said = effects.iter().find_map(|effect| match effect {
-        Effect::Broadcast(bytes) => GossipMessage::decode(bytes).ok(),
+        Output::In(_, TopicOutput::Broadcast(bytes)) => GossipMessage::decode(bytes).ok(),
         _ => None,
     });
     let Some(GossipMessage::Leave(leave)) = said else { panic!("{effects:?}") };
@@ -156,7 +159,7 @@ fn leaving_node_sends_a_leave_and_stops_announcing() {
     assert_eq!(leave.node_id, secret(0).public());
     assert!(leave.seq > world.node.announcer.own().seq);
 
-    world.handle(Event::NeighbourUp(secret(5).public()));
+    world.handle(Input::NeighbourUp(secret(5).public()));
     let later: Vec<_> = world.run_for(secs(3600)).into_iter().map(|(_, effect)| effect).collect();
     assert!(announced(&later).is_empty());
 }

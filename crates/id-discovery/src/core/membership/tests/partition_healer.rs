@@ -7,14 +7,15 @@ use id_proto::iroh_base::PublicKey;
 
 use super::fixture::{Peer, World, announced, asked_for_table, effects_of, probed, secs};
 use crate::core::{
-    membership::{DialReason, Effect, Event, SyncEnd, peers::MAX_LOST},
+    interface::{Input, Output},
+    membership::{DialReason, SyncEnd, peers::MAX_LOST},
     roster::ReservedNames,
     timings::RECONNECT,
 };
 
-fn joined(effects: &[Effect]) -> Vec<PublicKey> {
-    let join = |effect: &Effect| match effect {
-        Effect::Join(peer) => Some(*peer),
+fn joined(effects: &[Output]) -> Vec<PublicKey> {
+    let join = |effect: &Output| match effect {
+        Output::Connect(peer) => Some(*peer),
         _ => None,
     };
     effects.iter().filter_map(join).collect()
@@ -25,8 +26,8 @@ fn with_lost_neighbour() -> (World, Peer) {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    world.handle(Event::NeighbourUp(peer.id()));
-    world.handle(Event::NeighbourDown(peer.id()));
+    world.handle(Input::NeighbourUp(peer.id()));
+    world.handle(Input::NeighbourDown(peer.id()));
     (world, peer)
 }
 
@@ -81,7 +82,7 @@ fn answering_lost_peer_is_joined_and_synced() {
     until_dialled(&mut world, &peer);
     let answer = peer.announce(world.now);
     assert_eq!(joined(&world.probe_answers(&peer, &answer)), [peer.id()]);
-    let effects = world.handle(Event::NeighbourUp(peer.id()));
+    let effects = world.handle(Input::NeighbourUp(peer.id()));
     assert_eq!(asked_for_table(&effects), [peer.id()], "although it is in our table");
 }
 
@@ -89,7 +90,7 @@ fn answering_lost_peer_is_joined_and_synced() {
 fn returning_lost_peer_is_synced() {
     let (mut world, peer) = with_lost_neighbour();
     world.advance(secs(60));
-    assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(peer.id()))), [peer.id()]);
+    assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(peer.id()))), [peer.id()]);
 }
 
 #[test]
@@ -123,7 +124,7 @@ fn returned_peers_table_is_rebroadcast() {
     until_dialled(&mut world, &peer);
     let answer = peer.announce(world.now);
     world.probe_answers(&peer, &answer);
-    world.handle(Event::NeighbourUp(peer.id()));
+    world.handle(Input::NeighbourUp(peer.id()));
     let mut newcomer = Peer::new(2);
     let news = newcomer.announce(world.now);
     let tell = |world: &mut World, news| effects_of_sync_entry(world, &peer, news);
@@ -132,7 +133,7 @@ fn returned_peers_table_is_rebroadcast() {
     // Peers that are heard anyway are not rebroadcast, nor are any after the sync has ended.
     let again = newcomer.announce(world.now);
     assert!(announced(&tell(&mut world, &again)).is_empty());
-    world.handle(Event::Synced { peer: peer.id(), end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer: peer.id(), end: SyncEnd::Complete });
     let another = Peer::new(3).announce(world.now);
     assert!(announced(&tell(&mut world, &another)).is_empty());
 }
@@ -141,14 +142,14 @@ fn effects_of_sync_entry(
     world: &mut World,
     by: &Peer,
     announcement: &id_proto::SignedAnnouncement,
-) -> Vec<Effect> {
+) -> Vec<Output> {
     let entry = id_proto::PeerEntry {
         announcement: announcement.clone(),
         age: secs(1),
         source: id_proto::Source::Gossip,
         verified_age: None,
     };
-    world.handle(Event::Told { item: &entry.encode(), by: by.id() })
+    world.handle(Input::Told { item: &entry.encode(), by: by.id() })
 }
 
 #[test]
@@ -165,8 +166,8 @@ fn lost_peers_are_dialled_in_turn_at_a_bounded_rate() {
     for seed in 1..=n {
         let mut peer = Peer::new(seed);
         world.meet(&mut peer);
-        world.handle(Event::NeighbourUp(peer.id()));
-        world.handle(Event::NeighbourDown(peer.id()));
+        world.handle(Input::NeighbourUp(peer.id()));
+        world.handle(Input::NeighbourDown(peer.id()));
     }
     let mut asked = Vec::new();
     let mut last: Option<Duration> = None;
@@ -177,7 +178,7 @@ fn lost_peers_are_dialled_in_turn_at_a_bounded_rate() {
                 assert!(last.is_none_or(|last| at >= last + RECONNECT.redial_gap / 4), "too soon");
                 last = Some(at);
                 asked.push(peer);
-                world.handle(Event::Probed { peer, answer: Err(FailKind::Timeout) });
+                world.handle(Input::Probed { peer, answer: Err(FailKind::Timeout) });
             }
         }
     }
@@ -193,7 +194,7 @@ fn failed_dials(world: &mut World, time: Duration) -> Vec<(PublicKey, Option<Dur
     while world.now.mono < end {
         for peer in probed(&effects_of(world.run_for(secs(1)))) {
             dials.push((peer, world.node.dial_timeout(&peer)));
-            world.handle(Event::Probed { peer, answer: Err(FailKind::Timeout) });
+            world.handle(Input::Probed { peer, answer: Err(FailKind::Timeout) });
         }
     }
     dials
@@ -215,7 +216,7 @@ fn repeated_dials_of_a_named_peer_replace_its_redials() {
     for _ in 0..20 {
         world.node.redial(peer.id().into(), DialReason::Named, true, world.now.mono);
         assert_eq!(probed(&world.take_effects()), [peer.id()]);
-        world.handle(Event::Probed { peer: peer.id(), answer: Err(FailKind::Timeout) });
+        world.handle(Input::Probed { peer: peer.id(), answer: Err(FailKind::Timeout) });
         assert_eq!(failed_dials(&mut world, secs(30)), []);
     }
     assert_eq!(failed_dials(&mut world, secs(10)).len(), 1);
@@ -228,8 +229,8 @@ fn departed_ephemeral_members_share_one_dial_a_minute() {
     let lose = |world: &mut World, seed| {
         let mut peer = Peer::new(seed);
         world.meet(&mut peer);
-        world.handle(Event::NeighbourUp(peer.id()));
-        world.handle(Event::NeighbourDown(peer.id()));
+        world.handle(Input::NeighbourUp(peer.id()));
+        world.handle(Input::NeighbourDown(peer.id()));
     };
     (1..=30).for_each(|seed| lose(&mut world, seed));
     failed_dials(&mut world, secs(480));
@@ -257,7 +258,7 @@ fn lost_peer_is_eventually_abandoned() {
         let next = world.node.next_deadline();
         for peer in probed(&effects_of(world.run_until(next))) {
             dials.push(world.now.mono);
-            world.handle(Event::Probed { peer, answer: Err(FailKind::Timeout) });
+            world.handle(Input::Probed { peer, answer: Err(FailKind::Timeout) });
         }
     }
     let last = *dials.last().unwrap();
@@ -280,11 +281,11 @@ fn isolated_node_joins_any_peer_that_answers() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    world.handle(Event::NeighbourDown(world.neighbour()));
+    world.handle(Input::NeighbourDown(world.neighbour()));
     let answer = peer.announce(world.now);
     assert_eq!(joined(&world.probe_answers(&peer, &answer)), [peer.id()]);
     // A node with a neighbour does not join a peer that answers.
-    world.handle(Event::NeighbourUp(world.neighbour()));
+    world.handle(Input::NeighbourUp(world.neighbour()));
     let answer = peer.announce(world.now);
     assert!(joined(&world.probe_answers(&peer, &answer)).is_empty());
 }
@@ -307,9 +308,9 @@ fn few_neighbours_and_known_peers_prompt_a_search() {
     world.meet(&mut Peer::new(1));
     assert!(world.node.wants_neighbours());
     // Neighbours that never announced themselves count too.
-    world.handle(Event::NeighbourUp(strangers[0]));
-    world.handle(Event::NeighbourUp(strangers[1]));
+    world.handle(Input::NeighbourUp(strangers[0]));
+    world.handle(Input::NeighbourUp(strangers[1]));
     assert!(!world.node.wants_neighbours(), "three are enough");
-    strangers.iter().for_each(|peer| drop(world.handle(Event::NeighbourDown(*peer))));
+    strangers.iter().for_each(|peer| drop(world.handle(Input::NeighbourDown(*peer))));
     assert!(world.node.wants_neighbours());
 }

@@ -12,7 +12,8 @@ use proptest::prelude::*;
 use super::fixture::{Peer, World, facts, forgotten, millis, secret, unverified};
 use crate::core::{
     AccessList,
-    membership::{Effect, Event, OwnFacts, RemovalReason, SyncEnd},
+    interface::{Input, Output, TopicOutput},
+    membership::{OwnFacts, RemovalReason, SyncEnd},
 };
 
 const N_PEERS: usize = 8;
@@ -108,7 +109,7 @@ impl Play {
     }
 
     /// Applies an action. [`World`] then checks the invariants, including that no timer stays due.
-    fn act(&mut self, action: &Action) -> Vec<Effect> {
+    fn act(&mut self, action: &Action) -> Vec<Output> {
         match action {
             Action::Wait { millis: n } => self.world.advance(millis(*n)),
             Action::WaitForDeadline => {
@@ -160,21 +161,21 @@ impl Play {
                     None => self.announce(*peer),
                 };
                 let (peer, answer) = (self.peers[*peer].id(), Ok(unverified(&answer)));
-                return self.world.handle(Event::Probed { peer, answer });
+                return self.world.handle(Input::Probed { peer, answer });
             }
             _ => {}
         }
         let id = |peer: &usize| self.peers[*peer].id();
         let event = match action {
-            Action::NeighbourUp(peer) => Event::NeighbourUp(id(peer)),
-            Action::NeighbourDown(peer) => Event::NeighbourDown(id(peer)),
-            Action::Synced { peer, end } => Event::Synced { peer: id(peer), end: *end },
+            Action::NeighbourUp(peer) => Input::NeighbourUp(id(peer)),
+            Action::NeighbourDown(peer) => Input::NeighbourDown(id(peer)),
+            Action::Synced { peer, end } => Input::Synced { peer: id(peer), end: *end },
             Action::ProbeFailed(peer) => {
-                Event::Probed { peer: id(peer), answer: Err(FailKind::Timeout) }
+                Input::Probed { peer: id(peer), answer: Err(FailKind::Timeout) }
             }
-            Action::Lagged => Event::Lagged,
+            Action::Lagged => Input::Lagged,
             Action::OwnChanged { blob_count } => {
-                Event::OwnChanged(OwnFacts { blob_count: *blob_count, ..facts() })
+                Input::OwnChanged(OwnFacts { blob_count: *blob_count, ..facts() })
             }
             Action::AccessChanged((deny, allow)) => {
                 let allow = allow.as_ref().map(|(allow, with_neighbour)| {
@@ -183,10 +184,10 @@ impl Play {
                 });
                 let deny = deny.iter().map(id).collect();
                 let list = AccessList { deny, allow, ..AccessList::default() };
-                Event::AccessChanged(Arc::new(list))
+                Input::AccessChanged(Arc::new(list))
             }
-            Action::Noise(bytes) => Event::Gossip { message: bytes, from: self.world.neighbour() },
-            _ => Event::Tick,
+            Action::Noise(bytes) => Input::Gossip { message: bytes, from: self.world.neighbour() },
+            _ => Input::Tick,
         };
         self.world.handle(event)
     }
@@ -224,18 +225,18 @@ proptest! {
             }
             for effect in &effects {
                 match effect {
-                    Effect::Learned { entry, is_new } => {
+                    Output::Learned { entry, is_new } => {
                         prop_assert_eq!(present.insert(entry.node_id()), *is_new);
                     }
-                    Effect::Forgotten { peer, reason } => {
+                    Output::Forgotten { peer, reason } => {
                         prop_assert!(present.remove(peer), "{:?} was not there", reason);
                     }
-                    Effect::Probe(EndpointAddr { id: peer, .. })
-                    | Effect::SyncFrom(peer)
-                    | Effect::Join(peer) => {
+                    Output::Probe(EndpointAddr { id: peer, .. })
+                    | Output::SyncFrom(peer)
+                    | Output::Connect(peer) => {
                         prop_assert!(play.world.node.access.admits(peer), "dialled though denied");
                     }
-                    Effect::Broadcast(bytes) => {
+                    Output::In(_, TopicOutput::Broadcast(bytes)) => {
                         use GossipMessage::{Announce, Retract, Suspect};
                         let message = GossipMessage::decode(bytes);
                         prop_assert!(

@@ -11,7 +11,10 @@ use super::{
     detection::network,
     fixture::{Peer, World, announced, effects_of, forge, gossip_message, secs},
 };
-use crate::core::membership::{Effect, Refusal, Removal};
+use crate::core::{
+    interface::{Output, TopicOutput},
+    membership::{Refusal, Removal},
+};
 
 /// Returns a node that has just removed `n` peers, and their last announcements.
 fn with_removed(n: u16, why: Removal) -> (World, Vec<SignedAnnouncement>) {
@@ -22,9 +25,10 @@ fn with_removed(n: u16, why: Removal) -> (World, Vec<SignedAnnouncement>) {
     (world, last)
 }
 
-pub(super) fn recalled(effects: &[Effect]) -> Vec<(PublicKey, u64)> {
-    let recall = |effect: &Effect| match effect {
-        Effect::Broadcast(bytes) => match GossipMessage::decode(bytes).unwrap() {
+pub(super) fn recalled(effects: &[Output]) -> Vec<(PublicKey, u64)> {
+    let recall = |effect: &Output| match effect {
+        Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
+        {
             GossipMessage::Retract(it) => Some(it.verify().unwrap().0.clone()),
             _ => None,
         },

@@ -8,7 +8,10 @@ use super::{
     events::told,
     fixture::{Peer, World, facts, secs},
 };
-use crate::core::membership::{Event, OwnFacts, SavedState, SyncEnd, stated};
+use crate::core::{
+    interface::Input,
+    membership::{OwnFacts, SavedState, SyncEnd, stated},
+};
 
 /// Returns a node that has restarted with one saved peer, and has a neighbour but no table yet.
 fn restarted(state: SavedState, age: Duration) -> (World, Peer) {
@@ -20,7 +23,7 @@ fn restarted(state: SavedState, age: Duration) -> (World, Peer) {
         state != SavedState::Unverified,
         world.now,
     );
-    world.handle(Event::NeighbourUp(world.neighbour()));
+    world.handle(Input::NeighbourUp(world.neighbour()));
     (world, peer)
 }
 
@@ -44,10 +47,10 @@ fn peer_is_back_only_if_it_was_shown_as_missing() {
         for is_linked in [false, true] {
             let (mut world, mut peer) = restarted(state.into(), Duration::ZERO);
             if has_table {
-                world.handle(Event::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
+                world.handle(Input::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
             }
             if is_linked {
-                world.handle(Event::NeighbourUp(peer.id()));
+                world.handle(Input::NeighbourUp(peer.id()));
             }
             world.advance(secs(1));
             world.meet(&mut peer);
@@ -61,7 +64,7 @@ fn leave_or_forget_ends_the_wait_for_a_peer() {
     for state in [SavedState::Present, SavedState::Unverified] {
         for has_left in [false, true] {
             let (mut world, mut peer) = restarted(state, Duration::ZERO);
-            world.handle(Event::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
+            world.handle(Input::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
             assert_eq!(world.node.view().undecided(world.now.mono).count(), 1);
             match has_left {
                 true => drop(world.hear_leave(&peer.leave(world.now))),
@@ -90,8 +93,8 @@ fn hub_groups_peers_by_the_address_at_which_it_reached_them() {
         let draft = PeerAnnouncement { addrs: at(announced), ..missing.draft(world.now) };
         let known = vec![(missing.sign(draft), SavedState::Present, Duration::ZERO)];
         world.node.begin_with_known(known, true, world.now);
-        world.handle(Event::OwnChanged(OwnFacts { addrs: at("192.168.1.2"), ..facts() }));
-        world.handle(Event::NeighbourUp(world.neighbour()));
+        world.handle(Input::OwnChanged(OwnFacts { addrs: at("192.168.1.2"), ..facts() }));
+        world.handle(Input::NeighbourUp(world.neighbour()));
         world.run_for(secs(1));
         world.meet(&mut present);
         let ips =

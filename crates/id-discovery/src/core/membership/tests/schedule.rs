@@ -7,30 +7,35 @@ use id_proto::{
     iroh_base::{RelayUrl, TransportAddr},
 };
 
-use super::fixture::{Peer, World, announced, config, effects_of, facts, millis, secret, secs};
-use crate::core::membership::{Effect, Event, Membership, OwnFacts, Refusal};
+use super::fixture::{
+    Peer, World, announced, config, effects_of, facts, millis, secret, secs, start,
+};
+use crate::core::{
+    interface::{Input, Output, TopicOutput},
+    membership::{OwnFacts, Refusal},
+};
 
 /// Returns the announcements with their times.
-fn announcements(done: &[(Duration, Effect)]) -> Vec<(Duration, PeerAnnouncement)> {
-    let one = |(at, effect): &(Duration, Effect)| {
+fn announcements(done: &[(Duration, Output)]) -> Vec<(Duration, PeerAnnouncement)> {
+    let one = |(at, effect): &(Duration, Output)| {
         announced(std::slice::from_ref(effect)).pop().map(|announcement| (*at, announcement))
     };
     done.iter().filter_map(one).collect()
 }
 
-fn times(done: &[(Duration, Effect)]) -> Vec<Duration> {
+fn times(done: &[(Duration, Output)]) -> Vec<Duration> {
     announcements(done).into_iter().map(|(at, _)| at).collect()
 }
 
 /// Returns a node that has just started, with a different key than [`World::new`].
 fn other() -> World {
     let mut other = World::new();
-    (other.node, other.first) = Membership::new(secret(77), config(), facts(), 0, other.now);
+    (other.node, other.first) = start(secret(77), config(), facts(), 0, other.now);
     other
 }
 
-fn changed(blob_count: u64) -> Event<'static> {
-    Event::OwnChanged(OwnFacts { blob_count, ..facts() })
+fn changed(blob_count: u64) -> Input<'static> {
+    Input::OwnChanged(OwnFacts { blob_count, ..facts() })
 }
 
 #[test]
@@ -64,7 +69,7 @@ fn first_neighbour_triggers_an_announcement() {
     let mut world = World::new();
     world.tick();
     world.advance(millis(100));
-    let effects = world.handle(Event::NeighbourUp(secret(1).public()));
+    let effects = world.handle(Input::NeighbourUp(secret(1).public()));
     assert_eq!(announced(&effects).len(), 1, "what was said before, nobody heard");
 }
 
@@ -75,7 +80,7 @@ fn five_neighbours_trigger_one_announcement() {
     let mut effects = Vec::new();
     for seed in 1..=5 {
         world.advance(millis(50));
-        effects.extend(world.handle(Event::NeighbourUp(secret(seed).public())));
+        effects.extend(world.handle(Input::NeighbourUp(secret(seed).public())));
     }
     assert_eq!(announced(&effects).len(), 1);
     assert!(times(&world.run_for(secs(20))).is_empty());
@@ -85,7 +90,7 @@ fn five_neighbours_trigger_one_announcement() {
 fn settled_node_does_not_announce_for_a_new_neighbour() {
     let mut world = World::settled();
     world.run_for(secs(5));
-    assert!(announced(&world.handle(Event::NeighbourUp(secret(1).public()))).is_empty());
+    assert!(announced(&world.handle(Input::NeighbourUp(secret(1).public()))).is_empty());
     assert!(times(&world.run_for(secs(15))).is_empty(), "it asks for the table");
 }
 
@@ -107,7 +112,7 @@ fn changes_are_debounced() {
 #[test]
 fn unchanged_facts_trigger_no_announcement() {
     let mut world = World::settled();
-    world.handle(Event::OwnChanged(facts()));
+    world.handle(Input::OwnChanged(facts()));
     assert!(world.run_for(secs(10)).is_empty());
 }
 
@@ -138,7 +143,7 @@ fn burst_reserves_one_announcement_for_a_restart() {
     let mut world = World::new();
     let mut n_said = 0;
     for n in 1..=40 {
-        n_said += announced(&world.handle(Event::NeighbourUp(Peer::new(n).id()))).len();
+        n_said += announced(&world.handle(Input::NeighbourUp(Peer::new(n).id()))).len();
         n_said += announced(&world.handle(changed(n.into()))).len();
         n_said += announcements(&world.run_for(millis(100))).len();
     }
@@ -164,7 +169,10 @@ fn queries_see_a_change_before_gossip_does() {
     assert_eq!(last.blob_count, 20);
     assert!(last.seq > asked.seq, "and everybody takes it for the newer one");
     assert!(
-        world.run_for(secs(5)).iter().all(|(_, effect)| !matches!(effect, Effect::Broadcast(_)))
+        world
+            .run_for(secs(5))
+            .iter()
+            .all(|(_, effect)| !matches!(effect, Output::In(_, TopicOutput::Broadcast(_))))
     );
 }
 
@@ -192,10 +200,14 @@ fn jitter_does_not_trip_author_rate_limit() {
     for blob_count in 1..=1000 {
         assert!(author.handle(changed(blob_count)).is_empty());
         let done = author.run_for(millis(100)).into_iter();
-        said.extend(done.filter(|(_, effect)| matches!(effect, Effect::Broadcast(_))));
+        said.extend(
+            done.filter(|(_, effect)| matches!(effect, Output::In(_, TopicOutput::Broadcast(_)))),
+        );
     }
     for (n, (at, effect)) in said.iter().enumerate() {
-        let Effect::Broadcast(message) = effect else { unreachable!("others are left out") };
+        let Output::In(_, TopicOutput::Broadcast(message)) = effect else {
+            unreachable!("others are left out")
+        };
         let travels = if n < 3 { millis(900) } else { Duration::ZERO };
         other.now.mono = *at + travels;
         other.gossip(message);
@@ -273,7 +285,7 @@ fn only_oversized_addresses_are_omitted() {
     let mut world = World::settled();
     let mut addrs = vec![relay(200), relay(20), relay(60)];
     addrs.extend((1..=9).map(socket));
-    world.handle(Event::OwnChanged(OwnFacts { addrs, ..facts() }));
+    world.handle(Input::OwnChanged(OwnFacts { addrs, ..facts() }));
     world.run_for(secs(1));
     let mut expected = vec![relay(20), relay(60)];
     expected.extend((1..=5).map(socket));

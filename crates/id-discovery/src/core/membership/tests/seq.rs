@@ -5,10 +5,13 @@ use std::time::Duration;
 use id_proto::GossipMessage;
 use proptest::prelude::*;
 
-use super::fixture::{World, announced, config, facts, secret, secs};
-use crate::core::membership::{
-    Effect, Event, Membership, Now,
-    announce::seq::{Seq, floor_without_record},
+use super::fixture::{World, announced, config, facts, secret, secs, start};
+use crate::core::{
+    interface::{Input, Output, TopicOutput},
+    membership::{
+        Now,
+        announce::seq::{Seq, floor_without_record},
+    },
 };
 
 const START: u64 = 1_700_000_000_123;
@@ -18,10 +21,10 @@ fn at(unix_millis: u64) -> Now {
 }
 
 impl Seq {
-    fn next_into(&mut self, now: Now, effects: &mut Vec<Effect>) -> u64 {
+    fn next_into(&mut self, now: Now, effects: &mut Vec<Output>) -> u64 {
         let mut out = crate::core::membership::Outbox::default();
         let next = self.next(now, &mut out);
-        effects.extend(out.outputs.into_iter().filter_map(Effect::of));
+        effects.extend(out.outputs);
         next
     }
 }
@@ -83,13 +86,13 @@ fn floor_without_record_exceeds_the_numbers_of_a_long_run() {
 #[test]
 fn restart_after_a_clock_step_continues_above_the_floor() {
     let now = World::new().now;
-    let (before, effects) = Membership::new(secret(0), config(), facts(), 0, now);
-    let [Effect::ReserveSeq(floor)] = effects[..] else { panic!("{effects:?}") };
+    let (before, effects) = start(secret(0), config(), facts(), 0, now);
+    let [Output::ReserveSeq(floor)] = effects[..] else { panic!("{effects:?}") };
     let stepped_back = Now { unix: now.unix - secs(86_400), ..now };
-    let (after, effects) = Membership::new(secret(0), config(), facts(), floor, stepped_back);
+    let (after, effects) = start(secret(0), config(), facts(), floor, stepped_back);
     assert!(after.own_announcement().seq > floor && floor >= before.own_announcement().seq);
     assert!(
-        matches!(effects[..], [Effect::ReserveSeq(next)] if next >= after.own_announcement().seq)
+        matches!(effects[..], [Output::ReserveSeq(next)] if next >= after.own_announcement().seq)
     );
 }
 
@@ -104,7 +107,7 @@ fn restart_with_a_lost_reservation_continues_above_used_numbers() {
         assert!(Seq::new(without).next_into(now, &mut Vec::new()) > last, "start {run}");
         let mut effects = Vec::new();
         last = Seq::new(without.max(record)).next_into(now, &mut effects);
-        let [Effect::ReserveSeq(up_to)] = effects[..] else { panic!("{effects:?}") };
+        let [Output::ReserveSeq(up_to)] = effects[..] else { panic!("{effects:?}") };
         record = up_to;
     }
 }
@@ -118,14 +121,14 @@ fn seq_is_reserved_before_use() {
     for _ in 0..500 {
         done.extend(world.run_for(secs(61)).into_iter().map(|(_, effect)| effect));
     }
-    done.extend(world.handle(Event::Leaving));
+    done.extend(world.handle(Input::Leaving));
     for effect in done {
         match &effect {
-            Effect::ReserveSeq(up_to) => {
+            Output::ReserveSeq(up_to) => {
                 assert!(*up_to > reserved);
                 reserved = *up_to;
             }
-            Effect::Broadcast(bytes) => {
+            Output::In(_, TopicOutput::Broadcast(bytes)) => {
                 let seq = match GossipMessage::decode(bytes).unwrap() {
                     GossipMessage::Announce(announcement) => announcement.claimed().seq,
                     GossipMessage::Leave(leave) => leave.claimed().seq,
@@ -136,7 +139,7 @@ fn seq_is_reserved_before_use() {
             _ => {}
         }
     }
-    assert!(announced(&world.handle(Event::Tick)).is_empty());
+    assert!(announced(&world.handle(Input::Tick)).is_empty());
 }
 
 proptest! {
@@ -156,7 +159,7 @@ proptest! {
             let mut effects = Vec::new();
             let next = seq.next_into(at(unix), &mut effects);
             for effect in effects {
-                let Effect::ReserveSeq(up_to) = effect else { unreachable!() };
+                let Output::ReserveSeq(up_to) = effect else { unreachable!() };
                 durable = up_to;
             }
             prop_assert!(next > last);

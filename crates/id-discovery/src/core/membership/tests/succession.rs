@@ -9,7 +9,7 @@ use super::{
     events::told,
     fixture::{Peer, World, secs},
 };
-use crate::core::membership::{Event, SyncEnd};
+use crate::core::{interface::Input, membership::SyncEnd};
 
 /// Seeds of two identities with one name.
 const OLD: u16 = 10;
@@ -118,9 +118,9 @@ fn restart_distinguishes_successor_from_known_namesake() {
         assert_eq!(world.node.view().awaited().count(), saved.len());
         let neighbour = world.neighbour();
         world.tick();
-        world.handle(Event::NeighbourUp(neighbour));
+        world.handle(Input::NeighbourUp(neighbour));
         announce(&mut world, &mut Peer::new(NEW));
-        world.handle(Event::Synced { peer: neighbour, end: SyncEnd::Complete });
+        world.handle(Input::Synced { peer: neighbour, end: SyncEnd::Complete });
         assert_eq!(state(&mut world, OLD), Some(expected));
         assert_eq!(world.node.view().awaited().count(), 0);
     }

@@ -14,9 +14,10 @@ use id_proto::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::fixture::{facts, secret, secs};
-use crate::core::membership::{
-    Effect, Event, Membership, MembershipConfig, Now, RemovalReason, table::budgets::quota,
+use super::fixture::{facts, secret, secs, start};
+use crate::core::{
+    interface::{Input, Output},
+    membership::{Membership, MembershipConfig, Now, RemovalReason, table::budgets::quota},
 };
 
 /// Neighbours; the last one is the attacker's.
@@ -59,7 +60,7 @@ impl Attack {
         config.max_joining = max_entries;
         let interval_secs = (max_entries as u32).div_ceil(100).max(30);
         let now = Now { mono: secs(0), unix: secs(1_800_000_000) };
-        let (node, _) = Membership::new(secret(0), config, facts(), 0, now);
+        let (node, _) = start(secret(0), config, facts(), 0, now);
         let mut attack = Self {
             rng: StdRng::seed_from_u64(7),
             node,
@@ -72,7 +73,7 @@ impl Attack {
             outcome: Outcome::default(),
         };
         for n in 0..N_NEIGHBOURS {
-            attack.handle(Event::NeighbourUp(neighbour(n)));
+            attack.handle(Input::NeighbourUp(neighbour(n)));
         }
         for _ in 0..max_entries {
             let peer = attack.new_honest();
@@ -126,37 +127,37 @@ impl Attack {
     fn tell(&mut self, by: PublicKey, announcement: SignedAnnouncement) {
         let age = Duration::ZERO;
         let entry = PeerEntry { announcement, age, source: Source::Gossip, verified_age: None };
-        self.handle(Event::Told { item: &entry.encode(), by });
+        self.handle(Input::Told { item: &entry.encode(), by });
     }
 
     fn hear(&mut self, from: PublicKey, announcement: &SignedAnnouncement) {
-        self.handle(Event::Gossip { message: &GossipMessage::announce(announcement), from });
+        self.handle(Input::Gossip { message: &GossipMessage::announce(announcement), from });
     }
 
-    fn handle(&mut self, event: Event<'_>) {
+    fn handle(&mut self, event: Input<'_>) {
         let effects = self.node.handle(event, self.clock());
         let mut answered = Vec::new();
         for effect in effects {
             match effect {
-                Effect::Probe(addr) if self.honest.contains_key(&addr.id) => {
+                Output::Probe(addr) if self.honest.contains_key(&addr.id) => {
                     self.outcome.dials_to_honest += 1;
                     answered.push(addr.id);
                 }
-                Effect::Probe(addr) => {
+                Output::Probe(addr) => {
                     self.outcome.dials_to_sybils += 1;
                     self.failing.push_back((self.now + PROBE, addr.id));
                 }
-                Effect::Learned { entry, is_new: true } => {
+                Output::Learned { entry, is_new: true } => {
                     let is_sybil = !self.honest.contains_key(&entry.node_id());
                     self.outcome.n_sybils += usize::from(is_sybil);
                 }
-                Effect::Forgotten { peer, reason } => self.forgotten(&peer, reason),
+                Output::Forgotten { peer, reason } => self.forgotten(&peer, reason),
                 _ => {}
             }
         }
         for peer in answered {
             let answer = UnverifiedAnnouncement::decode(self.announce(&peer).bytes()).ok();
-            self.handle(Event::Probed { peer, answer: answer.ok_or(FailKind::Timeout) });
+            self.handle(Input::Probed { peer, answer: answer.ok_or(FailKind::Timeout) });
             self.outcome.verified.insert(peer);
         }
     }
@@ -176,7 +177,7 @@ impl Attack {
         self.now += secs(1);
         while self.failing.front().is_some_and(|(at, _)| *at <= self.now) {
             let (_, peer) = self.failing.pop_front().unwrap();
-            self.handle(Event::Probed { peer, answer: Err(FailKind::Timeout) });
+            self.handle(Input::Probed { peer, answer: Err(FailKind::Timeout) });
         }
         let n_due = self.ids.len() / self.interval_secs as usize + 1;
         for _ in 0..n_due {
@@ -201,7 +202,7 @@ impl Attack {
                 _ => self.hear(attacker(), &sybil),
             }
         }
-        self.handle(Event::Tick);
+        self.handle(Input::Tick);
         self.outcome.most_sybils = self.outcome.most_sybils.max(self.outcome.n_sybils);
     }
 

@@ -3,7 +3,10 @@
 use id_proto::{PeerEntry, Source, iroh_base::PublicKey};
 
 use super::fixture::{Peer, World, asked_for_table, effects_of, millis, secret, secs};
-use crate::core::membership::{Event, Refusal, SyncEnd};
+use crate::core::{
+    interface::Input,
+    membership::{Refusal, SyncEnd},
+};
 
 fn id(seed: u16) -> PublicKey {
     secret(seed).public()
@@ -22,9 +25,9 @@ fn with_neighbours(seeds: std::ops::Range<u16>) -> World {
     world.tick();
     for seed in seeds.clone() {
         world.meet(&mut Peer::new(seed));
-        world.handle(Event::NeighbourUp(id(seed)));
+        world.handle(Input::NeighbourUp(id(seed)));
     }
-    world.handle(Event::Synced { peer: id(seeds.start), end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer: id(seeds.start), end: SyncEnd::Complete });
     assert!(asked_for_table(&effects_of(world.run_for(secs(10)))).is_empty());
     world
 }
@@ -33,13 +36,13 @@ fn with_neighbours(seeds: std::ops::Range<u16>) -> World {
 fn first_neighbour_is_synced_at_once() {
     let mut world = World::new();
     world.tick();
-    assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(id(1)))), [id(1)]);
+    assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(id(1)))), [id(1)]);
 }
 
 #[test]
 fn entries_age_while_a_response_is_read() {
     let mut world = World::new();
-    world.handle(Event::NeighbourUp(world.neighbour()));
+    world.handle(Input::NeighbourUp(world.neighbour()));
     let mut peers = [1, 2].map(Peer::new);
     for announcement in peers.each_mut().map(|peer| peer.announce(world.now)) {
         world.told(&announcement, secs(7));
@@ -54,8 +57,8 @@ fn joiner_with_table_of(n: u16, was_heard: bool) -> (World, Vec<PublicKey>) {
     let mut world = World::new();
     world.tick();
     let first = world.neighbour();
-    let mut asked = asked_for_table(&world.handle(Event::NeighbourUp(first)));
-    world.handle(Event::NeighbourUp(id(1)));
+    let mut asked = asked_for_table(&world.handle(Input::NeighbourUp(first)));
+    world.handle(Input::NeighbourUp(id(1)));
     let peers: Vec<_> = (1..=n).map(|seed| Peer::new(seed).announce(world.now)).collect();
     for announcement in &peers {
         if was_heard {
@@ -63,7 +66,7 @@ fn joiner_with_table_of(n: u16, was_heard: bool) -> (World, Vec<PublicKey>) {
         }
         world.told(announcement, secs(0));
     }
-    world.handle(Event::Synced { peer: first, end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer: first, end: SyncEnd::Complete });
     asked.extend(asked_for_table(&effects_of(world.run_for(secs(10)))));
     (world, asked)
 }
@@ -89,7 +92,7 @@ fn neighbour_that_the_table_did_not_introduce_is_synced() {
 #[test]
 fn unknown_neighbour_is_synced() {
     let mut world = with_neighbours(1..4);
-    assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(id(9)))), [id(9)]);
+    assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(id(9)))), [id(9)]);
     assert_eq!(world.node.out.stats.syncs, 2);
 }
 
@@ -98,38 +101,38 @@ fn self_introduced_neighbour_is_synced() {
     let mut world = with_neighbours(1..4);
     let mut stranger = Peer::new(9);
     world.hear_from(stranger.id(), &stranger.announce(world.now));
-    assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(id(9)))), [id(9)]);
+    assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(id(9)))), [id(9)]);
 }
 
 #[test]
 fn known_neighbour_is_not_synced() {
     let mut world = with_neighbours(1..3);
     world.meet(&mut Peer::new(3));
-    assert!(asked_for_table(&world.handle(Event::NeighbourUp(id(3)))).is_empty());
+    assert!(asked_for_table(&world.handle(Input::NeighbourUp(id(3)))).is_empty());
 }
 
 #[test]
 fn first_neighbour_after_isolation_is_always_synced() {
     let mut world = with_neighbours(1..2);
-    world.handle(Event::NeighbourDown(id(1)));
+    world.handle(Input::NeighbourDown(id(1)));
     assert!(asked_for_table(&effects_of(world.run_for(secs(10)))).is_empty());
-    assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(id(1)))), [id(1)]);
+    assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(id(1)))), [id(1)]);
 }
 
 #[test]
 fn gossip_lag_triggers_a_sync() {
     let mut world = with_neighbours(1..2);
-    assert_eq!(asked_for_table(&world.handle(Event::Lagged)), [id(1)]);
+    assert_eq!(asked_for_table(&world.handle(Input::Lagged)), [id(1)]);
     assert_eq!(world.node.out.stats.lagged, 1);
 }
 
 #[test]
 fn syncs_are_serial_with_a_gap() {
     let mut world = with_neighbours(1..3);
-    let first = asked_for_table(&world.handle(Event::Lagged))[0];
+    let first = asked_for_table(&world.handle(Input::Lagged))[0];
     world.advance(millis(300));
-    assert!(asked_for_table(&world.handle(Event::Lagged)).is_empty());
-    let effects = world.handle(Event::Synced { peer: first, end: SyncEnd::Complete });
+    assert!(asked_for_table(&world.handle(Input::Lagged)).is_empty());
+    let effects = world.handle(Input::Synced { peer: first, end: SyncEnd::Complete });
     assert!(asked_for_table(&effects).is_empty(), "too soon");
     assert_eq!(world.node.next_deadline(), world.now.mono + millis(700));
     world.advance(millis(699));
@@ -137,16 +140,16 @@ fn syncs_are_serial_with_a_gap() {
     world.advance(millis(1));
     assert_eq!(asked_for_table(&world.tick()).len(), 1);
     world.advance(secs(60));
-    assert!(asked_for_table(&world.handle(Event::Lagged)).is_empty(), "it hasn't ended");
+    assert!(asked_for_table(&world.handle(Input::Lagged)).is_empty(), "it hasn't ended");
 }
 
 #[test]
 fn failure_moves_on_to_the_next_neighbour() {
     let neighbours = ids(1..4);
     let mut world = with_neighbours(1..4);
-    let mut asked = asked_for_table(&world.handle(Event::Lagged));
+    let mut asked = asked_for_table(&world.handle(Input::Lagged));
     for turn in 0..3 {
-        let effects = world.handle(Event::Synced { peer: asked[turn], end: SyncEnd::Failed });
+        let effects = world.handle(Input::Synced { peer: asked[turn], end: SyncEnd::Failed });
         assert!(asked_for_table(&effects).is_empty(), "the gap holds after a failure, too");
         asked.extend(asked_for_table(&effects_of(world.run_for(secs(1 << (turn + 1))))));
     }
@@ -159,14 +162,14 @@ fn failure_moves_on_to_the_next_neighbour() {
 fn repeated_failures_back_off() {
     let mut world = World::new();
     world.tick();
-    let mut asked = asked_for_table(&world.handle(Event::NeighbourUp(id(1)))).len();
+    let mut asked = asked_for_table(&world.handle(Input::NeighbourUp(id(1)))).len();
     for _ in 0..3600 {
-        world.handle(Event::Synced { peer: id(1), end: SyncEnd::Failed });
+        world.handle(Input::Synced { peer: id(1), end: SyncEnd::Failed });
         asked += asked_for_table(&effects_of(world.run_for(secs(1)))).len();
     }
     assert!((100..130).contains(&asked), "{asked} times in an hour");
     // A new neighbour gets its chance as soon as the shortest gap is over.
-    world.handle(Event::NeighbourUp(id(2)));
+    world.handle(Input::NeighbourUp(id(2)));
     assert!(asked_for_table(&effects_of(world.run_for(secs(2)))).len() <= 1);
     assert_eq!(world.node.next_sync(), None);
 }
@@ -174,33 +177,33 @@ fn repeated_failures_back_off() {
 #[test]
 fn unsolicited_sync_result_is_ignored() {
     let mut world = with_neighbours(1..3);
-    let asked = asked_for_table(&world.handle(Event::Lagged))[0];
+    let asked = asked_for_table(&world.handle(Input::Lagged))[0];
     let other = if asked == id(1) { id(2) } else { id(1) };
-    world.handle(Event::Synced { peer: other, end: SyncEnd::Failed });
-    world.handle(Event::Synced { peer: asked, end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer: other, end: SyncEnd::Failed });
+    world.handle(Input::Synced { peer: asked, end: SyncEnd::Complete });
     assert!(asked_for_table(&effects_of(world.run_for(secs(60)))).is_empty());
 }
 
 #[test]
 fn lost_sync_result_times_out() {
     let mut world = with_neighbours(1..3);
-    let asked = asked_for_table(&world.handle(Event::Lagged))[0];
-    world.handle(Event::NeighbourDown(asked));
-    world.handle(Event::Lagged);
+    let asked = asked_for_table(&world.handle(Input::Lagged))[0];
+    world.handle(Input::NeighbourDown(asked));
+    world.handle(Input::Lagged);
     let other = if asked == id(1) { id(2) } else { id(1) };
     assert_eq!(asked_for_table(&effects_of(world.run_for(secs(121)))), [other]);
     // The late report changes nothing.
-    world.handle(Event::Synced { peer: asked, end: SyncEnd::Failed });
-    world.handle(Event::Synced { peer: other, end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer: asked, end: SyncEnd::Failed });
+    world.handle(Input::Synced { peer: other, end: SyncEnd::Complete });
     assert!(asked_for_table(&effects_of(world.run_for(secs(300)))).is_empty());
 }
 
 #[test]
 fn neighbour_down_abandons_its_sync() {
     let mut world = with_neighbours(1..3);
-    let asked = asked_for_table(&world.handle(Event::Lagged))[0];
+    let asked = asked_for_table(&world.handle(Input::Lagged))[0];
     let other = if asked == id(1) { id(2) } else { id(1) };
-    let mut effects = world.handle(Event::NeighbourDown(asked));
+    let mut effects = world.handle(Input::NeighbourDown(asked));
     effects.extend(effects_of(world.run_for(secs(5))));
     assert_eq!(asked_for_table(&effects), [other]);
 }
@@ -208,20 +211,20 @@ fn neighbour_down_abandons_its_sync() {
 #[test]
 fn neighbour_down_cancels_its_pending_sync() {
     let mut world = with_neighbours(1..2);
-    world.handle(Event::Lagged);
-    world.handle(Event::NeighbourUp(id(9)));
-    world.handle(Event::NeighbourDown(id(9)));
-    world.handle(Event::Synced { peer: id(1), end: SyncEnd::Complete });
+    world.handle(Input::Lagged);
+    world.handle(Input::NeighbourUp(id(9)));
+    world.handle(Input::NeighbourDown(id(9)));
+    world.handle(Input::Synced { peer: id(1), end: SyncEnd::Complete });
     assert!(asked_for_table(&effects_of(world.run_for(secs(60)))).is_empty());
 }
 
 #[test]
 fn isolated_node_does_not_busy_poll() {
     let mut world = World::new();
-    world.handle(Event::Lagged);
+    world.handle(Input::Lagged);
     let done = world.run_for(secs(600));
     assert!(asked_for_table(&effects_of(done)).is_empty());
-    assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(id(1)))), [id(1)]);
+    assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(id(1)))), [id(1)]);
 }
 
 /// Returns a node whose only neighbour has turned out to have no table.
@@ -229,8 +232,8 @@ fn beside_a_stock_peer() -> World {
     let mut world = World::new();
     world.tick();
     let stock = world.neighbour();
-    assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(stock))), [stock]);
-    let effects = world.handle(Event::Synced { peer: stock, end: SyncEnd::NoSource });
+    assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(stock))), [stock]);
+    let effects = world.handle(Input::Synced { peer: stock, end: SyncEnd::NoSource });
     assert!(asked_for_table(&effects).is_empty(), "there is nobody else");
     world
 }
@@ -239,9 +242,9 @@ fn beside_a_stock_peer() -> World {
 fn neighbour_without_a_table_is_skipped() {
     let mut world = beside_a_stock_peer();
     let neighbour = world.neighbour();
-    world.handle(Event::Lagged);
-    world.handle(Event::NeighbourDown(neighbour));
-    world.handle(Event::NeighbourUp(neighbour));
+    world.handle(Input::Lagged);
+    world.handle(Input::NeighbourDown(neighbour));
+    world.handle(Input::NeighbourUp(neighbour));
     assert!(asked_for_table(&effects_of(world.run_for(secs(500)))).is_empty());
     assert_eq!(asked_for_table(&effects_of(world.run_for(secs(200)))), [neighbour]);
 }
@@ -251,13 +254,13 @@ fn missing_table_costs_no_gap() {
     let mut world = World::new();
     world.tick();
     let stock = world.neighbour();
-    world.handle(Event::NeighbourUp(stock));
-    world.handle(Event::NeighbourUp(id(1)));
+    world.handle(Input::NeighbourUp(stock));
+    world.handle(Input::NeighbourUp(id(1)));
     world.advance(millis(1));
-    let effects = world.handle(Event::Synced { peer: stock, end: SyncEnd::NoSource });
+    let effects = world.handle(Input::Synced { peer: stock, end: SyncEnd::NoSource });
     assert_eq!(asked_for_table(&effects), [id(1)]);
     // The next neighbour's failure counts as the first, with the shortest gap.
-    world.handle(Event::Synced { peer: id(1), end: SyncEnd::Failed });
+    world.handle(Input::Synced { peer: id(1), end: SyncEnd::Failed });
     assert_eq!(asked_for_table(&effects_of(world.run_for(secs(2)))), [id(1)]);
 }
 
@@ -270,9 +273,9 @@ fn known_peer_is_synced_if_no_neighbour_has_a_table() {
     // An unreachable peer is not tried twice in a row.
     let announcement = Peer::new(2).announce(world.now);
     world.hear(&announcement);
-    world.handle(Event::Synced { peer: id(1), end: SyncEnd::Failed });
+    world.handle(Input::Synced { peer: id(1), end: SyncEnd::Failed });
     assert_eq!(asked_for_table(&effects_of(world.run_for(secs(2)))), [id(2)]);
-    world.handle(Event::Synced { peer: id(2), end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer: id(2), end: SyncEnd::Complete });
     assert!(asked_for_table(&effects_of(world.run_for(secs(100)))).is_empty());
 }
 
@@ -281,8 +284,8 @@ fn announcing_neighbour_becomes_a_source() {
     let mut world = World::new();
     world.tick();
     let mut peer = Peer::new(1);
-    world.handle(Event::NeighbourUp(peer.id()));
-    world.handle(Event::Synced { peer: peer.id(), end: SyncEnd::NoSource });
+    world.handle(Input::NeighbourUp(peer.id()));
+    world.handle(Input::Synced { peer: peer.id(), end: SyncEnd::NoSource });
     world.advance(millis(1));
     let announcement = peer.announce(world.now);
     assert_eq!(asked_for_table(&world.hear(&announcement)), [peer.id()]);
@@ -292,10 +295,10 @@ fn announcing_neighbour_becomes_a_source() {
 fn number_of_skipped_sources_is_bounded() {
     let mut world = with_neighbours(1..2);
     for seed in 100..200 {
-        world.handle(Event::NeighbourUp(id(seed)));
+        world.handle(Input::NeighbourUp(id(seed)));
         world.run_for(secs(1));
-        world.handle(Event::Synced { peer: id(seed), end: SyncEnd::NoSource });
-        world.handle(Event::NeighbourDown(id(seed)));
+        world.handle(Input::Synced { peer: id(seed), end: SyncEnd::NoSource });
+        world.handle(Input::NeighbourDown(id(seed)));
     }
     assert!(world.node.syncs.n_no_sources() <= 64);
 }
@@ -306,12 +309,12 @@ fn over_budget_response_is_abandoned() {
     let mut world = World::settled_with(|config| config.max_entries = 2048);
     world.run_for(secs(61));
     let teller = id(10_000);
-    assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(teller))), [teller]);
+    assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(teller))), [teller]);
     let tell = |world: &mut World, seed: u16| {
         let announcement = Peer::new(seed).announce(world.now);
         let item =
             PeerEntry { announcement, age: secs(0), source: Source::Gossip, verified_age: None };
-        world.handle(Event::Told { item: &item.encode(), by: teller });
+        world.handle(Input::Told { item: &item.encode(), by: teller });
     };
     let mut seeds = 1..;
     while world.refused(Refusal::IntroducerBudget) < 1023 {
@@ -321,7 +324,7 @@ fn over_budget_response_is_abandoned() {
     assert!(!world.node.wants_more_of(&id(10_001)), "nobody asked it");
     tell(&mut world, seeds.next().unwrap());
     assert!(!world.node.wants_more_of(&teller));
-    world.handle(Event::Synced { peer: teller, end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer: teller, end: SyncEnd::Complete });
     assert!(!world.node.wants_more_of(&teller));
 }
 
@@ -334,8 +337,8 @@ fn second_neighbour_supplies_the_over_budget_rest() {
     let mut peers: Vec<_> = (2001..=3800).map(|seed| Peer::new(seed).announce(world.now)).collect();
     peers.sort_by_key(|announcement| announcement.node_id);
     world.meet(&mut Peer::new(1001));
-    world.handle(Event::NeighbourUp(id(1001)));
-    let mut done = world.handle(Event::Lagged);
+    world.handle(Input::NeighbourUp(id(1001)));
+    let mut done = world.handle(Input::Lagged);
     for _ in 0..2 {
         assert!(world.node.table_size() < 1800);
         done.extend(effects_of(world.run_for(secs(2))));
@@ -346,9 +349,9 @@ fn second_neighbour_supplies_the_over_budget_rest() {
             }
             let (announcement, source) = (announcement.clone(), Source::Gossip);
             let entry = PeerEntry { announcement, age: secs(0), source, verified_age: None };
-            world.node.handle(Event::Told { item: &entry.encode(), by }, world.now);
+            world.node.handle(Input::Told { item: &entry.encode(), by }, world.now);
         }
-        done = world.handle(Event::Synced { peer: by, end: SyncEnd::Complete });
+        done = world.handle(Input::Synced { peer: by, end: SyncEnd::Complete });
     }
     assert_eq!(world.node.table_size(), 1801);
 }

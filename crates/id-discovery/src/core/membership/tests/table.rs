@@ -5,9 +5,12 @@ use std::{sync::Arc, time::Duration};
 use id_proto::{Source, iroh_base::PublicKey};
 
 use super::fixture::{Peer, World, forgotten, millis, secret, secs, unverified};
-use crate::core::membership::{
-    Effect, Entry, Event, Moment, News, Refusal, RemovalReason,
-    table::{EvictionPriority, Table},
+use crate::core::{
+    interface::{Input, Output},
+    membership::{
+        Entry, Moment, News, Refusal, RemovalReason,
+        table::{EvictionPriority, Table},
+    },
 };
 
 /// Returns a settled node whose table is full with three peers, heard a second apart.
@@ -36,7 +39,7 @@ fn full_table_evicts_the_oldest() {
     let announcement = newcomer.announce(world.now);
     let effects = world.hear(&announcement);
     assert_eq!(forgotten(&effects), [(peers[1].id(), RemovalReason::Evicted)]);
-    assert!(matches!(effects.last(), Some(Effect::Learned { is_new: true, .. })));
+    assert!(matches!(effects.last(), Some(Output::Learned { is_new: true, .. })));
     assert_eq!(world.node.table_size(), 3);
 }
 
@@ -98,7 +101,7 @@ fn answer_after_eviction_is_admitted_as_new() {
     world.meet(&mut Peer::new(4));
     world.advance(secs(1));
     let answer = peers[0].announce(world.now);
-    world.handle(Event::Probed { peer: peers[0].id(), answer: Ok(unverified(&answer)) });
+    world.handle(Input::Probed { peer: peers[0].id(), answer: Ok(unverified(&answer)) });
     assert!(world.entry(&peers[0]).verified.is_some());
     assert_eq!(world.node.table_size(), 3);
 }

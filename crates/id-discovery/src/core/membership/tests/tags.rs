@@ -11,9 +11,12 @@ use super::{
     events::told,
     fixture::{Peer, World, millis, secs},
 };
-use crate::core::membership::{
-    Event, SyncEnd, TagRequest,
-    tags::{EARLIER_TAGS_FOR, HOLD_FOR},
+use crate::core::{
+    interface::Input,
+    membership::{
+        SyncEnd, TagRequest,
+        tags::{EARLIER_TAGS_FOR, HOLD_FOR},
+    },
 };
 
 /// Returns tags whose `version` is inline, and whose `url` is not.
@@ -177,12 +180,12 @@ fn gone_peer_keeps_its_set_and_returns_without_a_request() {
 #[test]
 fn sets_of_a_table_share_requests_and_delay_the_join() {
     let mut world = World::new();
-    world.handle(Event::NeighbourUp(world.neighbour()));
+    world.handle(Input::NeighbourUp(world.neighbour()));
     for mut peer in (1..=100).map(Peer::new) {
         let announcement = peer.announce_tags(&world, &large(1));
         world.told(&announcement, Duration::ZERO);
     }
-    world.handle(Event::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
+    world.handle(Input::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
     let requests = [world.next_request(), world.next_request()];
     assert_eq!(requests.each_ref().map(|it| it.wanted.len()), [64, 36]);
     for request in &requests {
@@ -196,7 +199,7 @@ fn sets_of_a_table_share_requests_and_delay_the_join() {
 fn sources_are_deliverer_neighbour_and_author_with_backoff() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let (deliverer, other) = (world.neighbour(), Peer::new(OTHER).id());
-    world.handle(Event::NeighbourUp(other));
+    world.handle(Input::NeighbourUp(other));
     peer.interval_secs = 86_400;
     world.hear_tags(&mut peer, 1);
     assert_eq!(world.fail_requests(3, SyncEnd::Failed), [deliverer, other, peer.id()]);
@@ -221,7 +224,7 @@ fn earlier_release_is_queried_only_once() {
 #[test]
 fn observer_that_delivers_an_announcement_is_not_queried() {
     let (mut world, observer) = (settled(), Peer::new(2).id());
-    world.handle(Event::NeighbourUp(observer));
+    world.handle(Input::NeighbourUp(observer));
     let announcement = Peer::new(1).announce_tags(&world, &large(1));
     world.hear_from(observer, &announcement);
     assert!(!world.fail_requests(6, SyncEnd::Failed).contains(&observer));

@@ -13,7 +13,7 @@ use crate::core::{
     PeerEvent,
     interface::{Input, Output, TopicOutput},
     keyring::Restrictions,
-    membership::{Event, MembershipConfig, Refusal, SyncEnd, View},
+    membership::{MembershipConfig, Refusal, SyncEnd, View},
     rotation::{Follow, Switch},
 };
 
@@ -45,8 +45,8 @@ impl Office {
         let mut office =
             Self { world, switch, members, events: Vec::new(), broadcasts: Vec::new() };
         let peer = office.neighbour();
-        office.handle("old", Event::NeighbourUp(peer));
-        office.handle("old", Event::Synced { peer, end: SyncEnd::Complete });
+        office.handle("old", Input::NeighbourUp(peer));
+        office.handle("old", Input::Synced { peer, end: SyncEnd::Complete });
         (0..usize::from(n_members)).for_each(|member| office.announce(member, "old"));
         office.run_for(secs(5));
         (office.events, office.broadcasts) = Default::default();
@@ -57,9 +57,9 @@ impl Office {
         self.members[0].id()
     }
 
-    fn handle(&mut self, secret: &str, event: Event<'_>) {
+    fn handle(&mut self, secret: &str, input: Input<'_>) {
         let World { node, now, .. } = &mut self.world;
-        node.take_in_topic(tag(secret), event.into(), *now);
+        node.take_in_topic(tag(secret), input, *now);
         self.switch.poll(node, &mut StdRng::seed_from_u64(0), *now);
         node.take(Input::Tick, *now);
         node.check_invariants(*now);
@@ -81,7 +81,7 @@ impl Office {
     fn run_for(&mut self, time: Duration) {
         for _ in 0..time.as_millis() / 100 {
             self.world.advance(millis(100));
-            self.handle("old", Event::Tick);
+            self.handle("old", Input::Tick);
         }
     }
 
@@ -101,11 +101,11 @@ impl Office {
             node,
             *now,
         );
-        self.handle(secret, Event::NeighbourUp(self.neighbour()));
+        self.handle(secret, Input::NeighbourUp(self.neighbour()));
     }
 
     fn deliver(&mut self, secret: &str, message: &[u8]) {
-        self.handle(secret, Event::Gossip { message, from: self.neighbour() });
+        self.handle(secret, Input::Gossip { message, from: self.neighbour() });
     }
 
     fn announce(&mut self, member: usize, secret: &str) {

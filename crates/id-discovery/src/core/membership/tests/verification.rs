@@ -14,7 +14,10 @@ use id_proto::{
 use super::fixture::{
     Peer, VERIFY_GAP, World, effects_of, forgotten, probed, secret, secs, unverified,
 };
-use crate::core::membership::{DialReason, Effect, Event, RemovalReason, SyncEnd};
+use crate::core::{
+    interface::{Input, Output},
+    membership::{DialReason, RemovalReason, SyncEnd},
+};
 
 /// The burst of failed dials per introducer.
 const DIALS: usize = 16;
@@ -58,7 +61,7 @@ fn run(
             dials.push((world.now.mono, peer));
             let answer = answer(&peer).as_ref().map(unverified);
             waiting.extend(probed(
-                &world.handle(Event::Probed { peer, answer: answer.ok_or(FailKind::Timeout) }),
+                &world.handle(Input::Probed { peer, answer: answer.ok_or(FailKind::Timeout) }),
             ));
         }
     }
@@ -124,12 +127,12 @@ fn verified_former_neighbour_is_not_rejoined() {
     let mut world = settled();
     let peer = meet(&mut world, secret(1000).public(), 1..2).remove(0);
     let announcement = world.entry(&peer).announcement.clone();
-    world.handle(Event::NeighbourUp(peer.id()));
-    world.handle(Event::NeighbourDown(peer.id()));
+    world.handle(Input::NeighbourUp(peer.id()));
+    world.handle(Input::NeighbourDown(peer.id()));
     let probe = effects_of(world.run_for(secs(60)));
     assert_eq!(probed(&probe), [peer.id()]);
     let effects = world.probe_answers(&peer, &announcement);
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Join(_))), "{effects:?}");
+    assert!(!effects.iter().any(|effect| matches!(effect, Output::Connect(_))), "{effects:?}");
     assert_eq!(n_verified(&world), 1);
 }
 
@@ -214,7 +217,7 @@ fn isolated_node_does_not_verify() {
     let from = world.neighbour();
     meet(&mut world, from, 1..10);
     let neighbour = world.neighbour();
-    world.handle(Event::NeighbourDown(neighbour));
+    world.handle(Input::NeighbourDown(neighbour));
     let before = world.node.out.stats.verifications;
     run(&mut world, secs(600), |_| None);
     assert_eq!(world.node.out.stats.verifications, before);
@@ -226,7 +229,7 @@ fn completed_sync_verifies_the_neighbour() {
         let mut world = World::settled();
         let mut peer = Peer::new(1);
         world.meet(&mut peer);
-        world.handle(Event::Synced { peer: peer.id(), end });
+        world.handle(Input::Synced { peer: peer.id(), end });
         assert_eq!(world.entry(&peer).verified.is_some(), end == SyncEnd::Complete, "{end:?}");
     }
 }
@@ -243,7 +246,7 @@ fn excess_unverified_dead_peers_are_removed_unprobed() {
         world.advance(secs(1));
         for peer in probed(&effects) {
             n_dials += 1;
-            effects.extend(world.handle(Event::Probed { peer, answer: Err(FailKind::Timeout) }));
+            effects.extend(world.handle(Input::Probed { peer, answer: Err(FailKind::Timeout) }));
         }
         removed.extend(forgotten(&effects));
     }
@@ -283,7 +286,7 @@ fn strangers_local_addresses_are_not_dialled() {
     world.hear(&mixed);
     let effects = effects_of(world.run_for(secs(2)));
     let dialled = effects.iter().find_map(|effect| match effect {
-        Effect::Probe(addr) => Some(addr.clone()),
+        Output::Probe(addr) => Some(addr.clone()),
         _ => None,
     });
     let addrs: Vec<_> = dialled.unwrap().ip_addrs().map(ToString::to_string).collect();
@@ -298,8 +301,8 @@ fn policy_change_reports_all_peers_again() {
     world.hear(&announcement);
     let own = announce_at(&world, &mut Peer::new(2), &["10.0.9.9:1"]).endpoint_addr();
     let policy = AddressPolicy::new(&Network::public()).open(&own);
-    let effects = world.handle(Event::PolicyChanged(policy.clone()));
-    assert!(matches!(&effects[..], [Effect::Learned { is_new: false, .. }]), "{effects:?}");
+    let effects = world.handle(Input::PolicyChanged(policy.clone()));
+    assert!(matches!(&effects[..], [Output::Learned { is_new: false, .. }]), "{effects:?}");
     assert_eq!(world.node.dialable(&announcement), announcement.endpoint_addr());
-    assert!(world.handle(Event::PolicyChanged(policy)).is_empty());
+    assert!(world.handle(Input::PolicyChanged(policy)).is_empty());
 }

@@ -1,16 +1,12 @@
-//! The gate as a whole: a membership among a few peers who sign, lie, forge and mumble.
+//! The fuzzer's entry to a whole membership, among a few peers that send valid, forged and
+//! malformed statements.
 //!
-//! The input is a script: [`Script`] reads from it what happens next. After every step the invariants
-//! are checked that hold whatever strangers do.
+//! [`Script`] decodes the fuzzer's bytes into steps. After each step, [`World`] checks the
+//! invariants that no peer may break.
 
 use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
 use id_client::FailKind;
-use id_node::AccessList;
-use id_node::membership::{
-    Effect, Event, Membership, MembershipConfig, Now, OwnFacts, Refusal, RemovalReason, SyncEnd,
-    Verdict,
-};
 use id_proto::{
     GossipMessage, Leave, Network, NetworkTag, PeerAnnouncement, PeerEntry, SignedAnnouncement,
     SignedLeave, Source, UnverifiedAnnouncement,
@@ -18,7 +14,13 @@ use id_proto::{
     limits::MAX_GOSSIP_LEN,
 };
 
-use crate::Outcome;
+use super::{
+    Membership, MembershipConfig, Now, OwnFacts, Refusal, RemovalReason, SyncEnd, Verdict,
+};
+use crate::core::{
+    AccessList,
+    interface::{Input, Output, TopicOutput},
+};
 
 /// Unix time at the zero of the node's own clock.
 const UNIX_START: Duration = Duration::from_secs(1_800_000_000);
@@ -26,8 +28,8 @@ const UNIX_START: Duration = Duration::from_secs(1_800_000_000);
 const MAX_ENTRIES: usize = 6;
 /// Most steps of a script. Origin: more take long and show nothing that fewer don't.
 const MAX_STEPS: usize = 64;
-/// Most effects of one step. Origin: for each entry a few, and for the node itself.
-const MAX_EFFECTS: usize = 4 * (MAX_ENTRIES + 4);
+/// Most outputs of one step. Origin: for each entry a few, and for the node itself.
+const MAX_OUTPUTS: usize = 4 * (MAX_ENTRIES + 4);
 
 /// The node's own key, and behind it those of the peers.
 static KEYS: LazyLock<Vec<SecretKey>> =
@@ -36,7 +38,12 @@ static KEYS: LazyLock<Vec<SecretKey>> =
 /// Who of them may hand peers over.
 const OPERATOR: usize = 1;
 
-pub(crate) fn gate(bytes: &[u8]) -> Outcome {
+/// Runs the script in `bytes` against a membership, and returns whether that has learned a peer.
+///
+/// # Panics
+///
+/// Panics if the membership breaks an invariant.
+pub fn membership_script(bytes: &[u8]) -> bool {
     let mut script = Script(bytes);
     let mut world = World::new();
     for _ in 0..MAX_STEPS {
@@ -46,7 +53,7 @@ pub(crate) fn gate(bytes: &[u8]) -> Outcome {
         step(&mut world, &mut script);
     }
     world.check_table();
-    Outcome::understood_if(world.n_learned > 0)
+    world.n_learned > 0
 }
 
 fn step(world: &mut World, script: &mut Script<'_>) {
@@ -65,7 +72,7 @@ fn step(world: &mut World, script: &mut Script<'_>) {
             let peer = script.peer();
             let answer = script.announcement(world.now);
             let answer = UnverifiedAnnouncement::decode(answer.bytes()).expect("it was signed");
-            world.handle(Event::Probed { peer, answer: Ok(answer) });
+            world.handle(Input::Probed { peer, answer: Ok(answer) });
         }
         7 => {
             let message = GossipMessage::leave(&script.leave(world.now));
@@ -82,30 +89,30 @@ fn step(world: &mut World, script: &mut Script<'_>) {
         11 => {
             let peer = script.peer();
             let came = script.byte().is_multiple_of(2);
-            let event = if came { Event::NeighbourUp(peer) } else { Event::NeighbourDown(peer) };
-            world.handle(event);
+            let input = if came { Input::NeighbourUp(peer) } else { Input::NeighbourDown(peer) };
+            world.handle(input);
         }
         12 => {
             let ends = [SyncEnd::Complete, SyncEnd::Failed, SyncEnd::NoSource];
             let end = ends[usize::from(script.byte()) % ends.len()];
-            world.handle(Event::Synced { peer: script.peer(), end });
+            world.handle(Input::Synced { peer: script.peer(), end });
         }
         13 => {
-            world.handle(Event::Probed { peer: script.peer(), answer: Err(FailKind::Timeout) });
+            world.handle(Input::Probed { peer: script.peer(), answer: Err(FailKind::Timeout) });
         }
         _ => world.handed(script),
     }
 }
 
-/// Returns the valid announcement that an event carries, if any.
-fn announcement_in(event: &Event<'_>) -> Option<SignedAnnouncement> {
-    let unverified = match event {
-        Event::Gossip { message, .. } => match GossipMessage::decode(message).ok()? {
+/// Returns the valid announcement that an input carries, if any.
+fn announcement_in(input: &Input<'_>) -> Option<SignedAnnouncement> {
+    let unverified = match input {
+        Input::Gossip { message, .. } => match GossipMessage::decode(message).ok()? {
             GossipMessage::Announce(announcement) => announcement,
             _ => return None,
         },
-        Event::Told { item, .. } => PeerEntry::decode(item).ok()?.announcement,
-        Event::Handed { signed, .. } => UnverifiedAnnouncement::decode(signed).ok()?,
+        Input::Told { item, .. } => PeerEntry::decode(item).ok()?.announcement,
+        Input::Handed { signed, .. } => UnverifiedAnnouncement::decode(signed).ok()?,
         _ => return None,
     };
     unverified.verify().ok()
@@ -236,7 +243,8 @@ impl World {
             ..MembershipConfig::new(&Network::public())
         };
         let facts = OwnFacts { name: None, blob_count: 0, addrs: Vec::new() };
-        let (node, effects) = Membership::new(KEYS[0].clone(), config, facts, 0, now);
+        let mut node = Membership::start(KEYS[0].clone(), config, facts, 0, now);
+        let outputs = node.take_outputs();
         let mut world = Self {
             node,
             me: KEYS[0].public(),
@@ -249,14 +257,14 @@ impl World {
             n_learned: 0,
             judged: None,
         };
-        effects.iter().for_each(|effect| world.check_effect(effect));
+        outputs.iter().for_each(|output| world.check_output(output));
         world
     }
 
     fn gossip(&mut self, message: &[u8], from: PublicKey) {
         let is_leave = matches!(GossipMessage::decode(message), Ok(GossipMessage::Leave(_)));
         self.leaves.extend(leave_in(message));
-        let n_counted = self.handle(Event::Gossip { message, from });
+        let n_counted = self.handle(Input::Gossip { message, from });
         assert!(n_counted == 1 || is_leave && n_counted == 0, "{n_counted} counted");
     }
 
@@ -267,20 +275,20 @@ impl World {
             0 => script.bytes().to_vec(),
             _ => script.announcement(self.now).bytes().to_vec(),
         };
-        assert_eq!(self.handle(Event::Handed { signed: &signed, by }), 1);
+        assert_eq!(self.handle(Input::Handed { signed: &signed, by }), 1);
         let verdict = self.judged.take().expect("it was judged");
         let is_operator = by == KEYS[OPERATOR].public();
         assert!(is_operator || verdict == Verdict::Refused(Refusal::Denied), "{verdict:?}");
     }
 
     fn told(&mut self, item: &[u8], by: PublicKey) {
-        assert_eq!(self.handle(Event::Told { item, by }), 1);
+        assert_eq!(self.handle(Input::Told { item, by }), 1);
     }
 
     /// Time passes, and the node is woken when it wants to be, as often as there is patience for.
     fn pass(&mut self, time: Duration) {
         self.now = Now { mono: self.now.mono + time, unix: self.now.unix + time };
-        self.handle(Event::Tick);
+        self.handle(Input::Tick);
         assert!(self.node.next_deadline() > self.now.mono, "it would be woken again at once");
     }
 
@@ -290,13 +298,14 @@ impl World {
     }
 
     /// Lets it happen, and says how many statements were counted, as believed or refused.
-    fn handle(&mut self, event: Event<'_>) -> u64 {
+    fn handle(&mut self, input: Input<'_>) -> u64 {
         let before = self.n_counted();
         self.duplicate_seq =
-            announcement_in(&event).filter(|it| it.node_id == self.me).map(|it| it.seq);
-        let effects = self.node.handle(event, self.now);
-        assert!(effects.len() <= MAX_EFFECTS, "{} effects", effects.len());
-        effects.iter().for_each(|effect| self.check_effect(effect));
+            announcement_in(&input).filter(|it| it.node_id == self.me).map(|it| it.seq);
+        self.node.take(input, self.now);
+        let outputs = self.node.take_outputs();
+        assert!(outputs.len() <= MAX_OUTPUTS, "{} outputs", outputs.len());
+        outputs.iter().for_each(|output| self.check_output(output));
         assert!(self.node.table_size() <= MAX_ENTRIES);
         assert_eq!(self.node.table_size(), self.held.len());
         self.n_counted() - before
@@ -307,12 +316,14 @@ impl World {
         stats.believed + Refusal::ALL.iter().map(|reason| stats.refused(*reason)).sum::<u64>()
     }
 
-    fn check_effect(&mut self, effect: &Effect) {
-        match effect {
-            Effect::Broadcast(message) => self.check_broadcast(message),
-            Effect::Probe(addr) => self.check_dial(addr),
-            Effect::SyncFrom(peer) | Effect::Join(peer) => assert_ne!(*peer, self.me),
-            Effect::Learned { entry, is_new } => {
+    fn check_output(&mut self, output: &Output) {
+        match output {
+            Output::In(_, TopicOutput::Broadcast(message)) => self.check_broadcast(message),
+            Output::Probe(addr) | Output::RequestKeyring(addr) => self.check_dial(addr),
+            Output::SyncFrom(peer) | Output::Connect(peer) | Output::Disconnect(peer) => {
+                assert_ne!(*peer, self.me)
+            }
+            Output::Learned { entry, is_new } => {
                 self.n_learned += 1;
                 let said = &entry.announcement;
                 assert_ne!(said.node_id, self.me);
@@ -321,18 +332,21 @@ impl World {
                 assert_eq!(before.is_none(), *is_new);
                 assert!(before.is_none_or(|before| before < said.seq), "an older one is learned");
             }
-            Effect::Forgotten { peer, reason } => {
+            Output::Forgotten { peer, reason } => {
                 // Who was evicted made room for somebody else, who is learned behind it.
                 assert!(self.held.remove(peer).is_some(), "{reason:?} of nobody");
                 assert!(*reason != RemovalReason::Evicted || self.held.len() < MAX_ENTRIES);
             }
-            Effect::Judged(verdict) => {
+            Output::Judged(verdict) => {
                 assert_eq!(self.judged.replace(*verdict), None, "it is judged once");
             }
-            Effect::ReserveSeq(seq) => {
+            Output::ReserveSeq(seq) => {
                 assert!(*seq > self.reserved);
                 self.reserved = *seq;
             }
+            Output::Emit(event) => assert!(event.subject().is_none_or(|peer| peer.id != self.me)),
+            Output::GraftAll => {}
+            other => panic!("unexpected output: {other:?}"),
         }
     }
 
