@@ -2,8 +2,8 @@
 //!
 //! A node describes itself in a [`PeerAnnouncement`], signs it ([`Signed`]), and broadcasts it on a
 //! gossip topic ([`GossipMessage`]). Other nodes forward the signed bytes in RPC responses
-//! ([`RpcResponse`]), so every receiver can verify them. The `service` feature adds the requests
-//! and their irpc service, `RpcRequest`. `docs/internals/protocol.md` specifies every byte.
+//! ([`MetaResponse`]), so every receiver can verify them. The `service` feature adds the requests
+//! and their irpc service, `MetaRequest`. `docs/internals/protocol.md` specifies every byte.
 //!
 //! This crate does no I/O, reads no clock and spawns no tasks. It encodes, decodes and verifies.
 //! Accepting a valid announcement depends on the receiver's state, and is left to its peer table.
@@ -17,7 +17,6 @@ pub mod version;
 
 mod announcement;
 mod blob;
-mod compat;
 mod discover;
 mod error;
 mod explain;
@@ -63,9 +62,6 @@ pub use announcement::{
     UnverifiedLeave,
 };
 pub use blob::{BlobHash, BlobKey, BlobName, BlobsPage, IfTaken, Match, NameChange, NamedBlob};
-pub use compat::MetaResponse;
-#[cfg(feature = "service")]
-pub use compat::requests::{LaterRequest, MetaMessage, MetaRequest};
 pub use discover::DiscoverReport;
 pub use error::{
     BadSignature, DecodeError, NetworkError, ParseBlobError, ParsePeerError, SignError,
@@ -92,7 +88,7 @@ pub use peer::{INVISIBLE, Invitation, PeerRef, Ticket};
 #[doc(hidden)]
 pub use portable::take_portably;
 pub use query::{
-    About, ErrorCode, ErrorResponse, PeerEntry, PeersPage, RpcResponse, SealedEntry, Source,
+    About, ErrorCode, ErrorResponse, MetaResponse, PeerEntry, PeersPage, SealedEntry, Source,
     StatusReport, WhoamiResponse,
 };
 #[cfg(feature = "service")]
@@ -102,7 +98,8 @@ pub use seed::{BootstrapList, Seed};
 pub use service::{
     AuthenticateRequest, BeaconRequest, ChangeRosterRequest, ChangeSecretsRequest, DiscoverRequest,
     ExplainRequest, ForgetRequest, IntroducersRequest, JoinRequest, KeyringRequest,
-    ListPeersRequest, RpcRequest, StatesRequest, StatusRequest, SyncRequest, WhoamiRequest,
+    ListPeersRequest, MetaMessage, MetaRequest, RpcRequest, StatesRequest, StatusRequest,
+    SyncRequest, WhoamiRequest,
 };
 pub use signed::{Signed, Statement, Unverified};
 #[cfg(feature = "service")]
@@ -120,6 +117,9 @@ pub use tags::{TagError, Tags};
 #[cfg(feature = "service")]
 pub use tags_request::TagsRequest;
 pub use watchers::{IdPrefix, Watchers};
+
+/// The former name of [`MetaResponse`].
+pub type RpcResponse = MetaResponse;
 
 /// Runs the README's example as a doctest.
 #[cfg(doctest)]

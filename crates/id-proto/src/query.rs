@@ -22,7 +22,7 @@ use crate::{
 /// A response of `id/meta/1`. Later releases append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum RpcResponse {
+pub enum MetaResponse {
     /// The request failed. Valid for any request; the connection stays open.
     Error(ErrorResponse),
     /// The response to `Whoami`.
@@ -47,7 +47,7 @@ pub enum RpcResponse {
     Changed(ByteBuf),
 }
 
-impl RpcResponse {
+impl MetaResponse {
     /// Encodes the response, without its length prefix.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
@@ -381,7 +381,7 @@ pub struct StatusReport {
 }
 
 impl StatusReport {
-    /// Encodes the report for [`RpcResponse::Status`].
+    /// Encodes the report for [`MetaResponse::Status`].
     pub fn encode(&self) -> ByteBuf {
         let pairs = self.channels.iter().map(|(channel, what)| (channel.as_str(), what.as_str()));
         ByteBuf::from(wire::encode(&wire::StatusReport::V1(wire::StatusV1 {

@@ -20,7 +20,7 @@ use crate::{
     },
     network::MembershipProof,
     paths::{PathsRequest, RoutesRequest},
-    query::RpcResponse,
+    query::MetaResponse,
     reconcile::ReconcileRequest,
     roster::{BucketDigests, Summary},
     snapshot::SnapshotRequest,
@@ -45,7 +45,7 @@ macro_rules! service {
         }
 
         impl $service {
-            pub(crate) const N_VARIANTS: usize = [$(stringify!($variant)),*].len();
+            const N_VARIANTS: usize = [$(stringify!($variant)),*].len();
 
             /// Returns the caller's proof of membership.
             pub fn proof(&self) -> Option<&MembershipProof> {
@@ -70,15 +70,14 @@ macro_rules! service {
         }
     };
 }
-pub(crate) use service;
 
 service! {
     /// A request of `id/meta/1`, and the protocol's irpc service.
     ///
-    /// Later releases append variants, both here and to the service's [`irpc::Service::Message`]
-    /// type. Match either with a wildcard arm.
+    /// Later releases append variants, both here and to [`MetaMessage`]. Match either with a
+    /// wildcard arm.
     #[non_exhaustive]
-    pub enum RpcRequest (message = RequestMessage, response = RpcResponse) {
+    pub enum MetaRequest (message = MetaMessage, response = MetaResponse) {
         /// Requests the server's identity and protocol versions.
         Whoami(WhoamiRequest) => oneshot,
         /// Requests the peer table, in pages. The server's own entry comes first.
@@ -150,11 +149,14 @@ service! {
     }
 }
 
-/// The variant numbers of [`RpcRequest::ChangeSecrets`] and [`RpcRequest::ChangeRoster`].
+/// Another name for [`MetaRequest`].
+pub type RpcRequest = MetaRequest;
+
+/// The variant numbers of [`MetaRequest::ChangeSecrets`] and [`MetaRequest::ChangeRoster`].
 const CHANGE_SECRETS: u32 = 16;
 const CHANGE_ROSTER: u32 = 20;
 
-impl RpcRequest {
+impl MetaRequest {
     /// Decodes a request strictly.
     ///
     /// The size limit is [`MAX_REQUEST_LEN`], or [`MAX_KEYRING_LEN`] for [`Self::ChangeSecrets`]

@@ -26,13 +26,13 @@ use id_proto::{
     ChangeSecretsRequest, CopyRequest, DecodeError, DeleteRequest, Departed, DiscoverReport,
     DiscoverRequest, ErrorCode, Exclusion, ExplainRequest, Explanation, FindRequest, ForgetRequest,
     GetRequest, GossipMessage, IfTaken, Introducer, IntroducersReport, IntroducersRequest,
-    Invitation, Keyring, KeyringRequest, KeyringSecret, LastDial, LastRefusal, LaterRequest, Leave,
+    Invitation, Keyring, KeyringRequest, KeyringSecret, LastDial, LastRefusal, Leave,
     ListPeersRequest, ListRequest, Lost, MetaRequest, MetaResponse, NameChange, NamedBlob, Network,
     NextDial, PeerAnnouncement, PeerEntry, PeerState, PeersPage, PutRequest, RenameRequest,
-    Retraction, RpcRequest, RpcResponse, SecretChange, SecretState, Signed, SignedAnnouncement,
-    SignedKeyring, SignedLeave, SignedSuspicion, Source, StatedPeer, StatesRequest, StatusReport,
-    StatusRequest, Suspicion, Tags, Ticket, UnverifiedAnnouncement, UnverifiedLeave,
-    UnverifiedRetraction, UnverifiedSuspicion, WhoamiRequest, WhoamiResponse, Word,
+    Retraction, SecretChange, SecretState, Signed, SignedAnnouncement, SignedKeyring, SignedLeave,
+    SignedSuspicion, Source, StatedPeer, StatesRequest, StatusReport, StatusRequest, Suspicion,
+    Tags, Ticket, UnverifiedAnnouncement, UnverifiedLeave, UnverifiedRetraction,
+    UnverifiedSuspicion, WhoamiRequest, WhoamiResponse, Word,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
     version::{META_ALPN, REGISTRY},
 };
@@ -275,39 +275,39 @@ const CASES: &[Case] = &[
     Case {
         vector: &vectors::REQUEST_STATES,
         write: || request_states().encode(),
-        check_read: |bytes| assert_eq!(LaterRequest::decode(bytes), Ok(request_states())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(request_states())),
     },
     Case {
         vector: &vectors::REQUEST_FORGET,
         write: || request_forget().encode(),
         check_read: |bytes| {
-            assert_eq!(LaterRequest::decode(bytes), Ok(request_forget()));
-            let LaterRequest::Forget(request) = request_forget() else { unreachable!() };
+            assert_eq!(MetaRequest::decode(bytes), Ok(request_forget()));
+            let MetaRequest::Forget(request) = request_forget() else { unreachable!() };
             assert_eq!(request.node_id(), Ok(key(3)));
         },
     },
     Case {
         vector: &vectors::REQUEST_KEYRING,
         write: || request_keyring().encode(),
-        check_read: |bytes| assert_eq!(LaterRequest::decode(bytes), Ok(request_keyring())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(request_keyring())),
     },
     Case {
         vector: &vectors::REQUEST_SECRETS_ADD,
         write: || request_change(add()).encode(),
-        check_read: |bytes| assert_eq!(LaterRequest::decode(bytes), Ok(request_change(add()))),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(request_change(add()))),
     },
     Case {
         vector: &vectors::REQUEST_SECRETS_USE,
         write: || request_change(SecretChange::Use).encode(),
         check_read: |bytes| {
-            assert_eq!(LaterRequest::decode(bytes), Ok(request_change(SecretChange::Use)));
+            assert_eq!(MetaRequest::decode(bytes), Ok(request_change(SecretChange::Use)));
         },
     },
     Case {
         vector: &vectors::REQUEST_SECRETS_REMOVE,
         write: || request_change(SecretChange::Remove).encode(),
         check_read: |bytes| {
-            assert_eq!(LaterRequest::decode(bytes), Ok(request_change(SecretChange::Remove)));
+            assert_eq!(MetaRequest::decode(bytes), Ok(request_change(SecretChange::Remove)));
         },
     },
     Case {
@@ -315,7 +315,7 @@ const CASES: &[Case] = &[
         write: || request_change(SecretChange::Exclude(exclusion())).encode(),
         check_read: |bytes| {
             let exclude = SecretChange::Exclude(exclusion());
-            assert_eq!(LaterRequest::decode(bytes), Ok(request_change(exclude)));
+            assert_eq!(MetaRequest::decode(bytes), Ok(request_change(exclude)));
             assert_eq!(exclusion().excluded(), Ok([key(3)].into()));
         },
     },
@@ -349,7 +349,7 @@ const CASES: &[Case] = &[
     Case {
         vector: &vectors::REQUEST_AUTHENTICATE,
         write: || request_authenticate().encode(),
-        check_read: |bytes| assert_eq!(LaterRequest::decode(bytes), Ok(request_authenticate())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(request_authenticate())),
     },
     Case {
         vector: &vectors::RESPONSE_AUTHENTICATE,
@@ -622,38 +622,24 @@ fn vectors_of(wire_enum: &str) -> impl Iterator<Item = (&'static str, u32, Vec<u
 }
 
 #[test]
-fn rpc_request_has_same_bytes_as_released_enums() {
+fn every_request_number_round_trips() {
     let mut numbers = BTreeSet::new();
     for (variant, number, bytes) in vectors_of("MetaRequest") {
-        let request = RpcRequest::decode(&bytes).unwrap();
+        let request = MetaRequest::decode(&bytes).unwrap();
         assert!(format!("{request:?}").starts_with(&format!("{variant}(")), "{variant}");
         assert_eq!(request.encode(), bytes, "{variant}");
-        let (meta, later) = (MetaRequest::decode(&bytes), LaterRequest::decode(&bytes));
-        assert_eq!(MetaRequest::try_from(request.clone()).ok(), meta.clone().ok());
-        assert_eq!(LaterRequest::try_from(request.clone()).ok(), later.clone().ok());
-        let (meta, later) = (meta.map(RpcRequest::from), later.map(RpcRequest::from));
-        let unknown = || Err(DecodeError::UnknownVersion { number });
-        let expected = match number {
-            ..13 => (Ok(request), unknown()),
-            13..18 => (unknown(), Ok(request)),
-            // Only `RpcRequest` has the later requests.
-            18.. => (unknown(), unknown()),
-        };
-        assert_eq!((meta, later), expected);
         numbers.insert(number);
     }
     assert!(numbers.into_iter().eq(0..28));
 }
 
 #[test]
-fn rpc_response_has_same_bytes_as_released_enum() {
+fn every_response_number_round_trips() {
     let mut numbers = BTreeSet::new();
     for (variant, number, bytes) in vectors_of("MetaResponse") {
-        let response = RpcResponse::decode(&bytes).unwrap();
+        let response = MetaResponse::decode(&bytes).unwrap();
+        assert!(format!("{response:?}").starts_with(&format!("{variant}(")), "{variant}");
         assert_eq!(response.encode(), bytes, "{variant}");
-        let released = MetaResponse::decode(&bytes).unwrap();
-        assert_eq!(RpcResponse::from(released.clone()), response);
-        assert_eq!(response.try_into(), Ok(released));
         numbers.insert(number);
     }
     assert!(numbers.into_iter().eq(0..10));
@@ -843,19 +829,19 @@ fn request_introducers() -> MetaRequest {
     MetaRequest::Introducers(IntroducersRequest { proof: None })
 }
 
-fn request_states() -> LaterRequest {
-    LaterRequest::States(StatesRequest { proof: None, max_entries: 1000 })
+fn request_states() -> MetaRequest {
+    MetaRequest::States(StatesRequest { proof: None, max_entries: 1000 })
 }
 
-fn request_forget() -> LaterRequest {
+fn request_forget() -> MetaRequest {
     let MetaRequest::Explain(ExplainRequest { proof, .. }) = request_explain() else {
         unreachable!()
     };
-    LaterRequest::Forget(ForgetRequest::new(proof, &key(3)))
+    MetaRequest::Forget(ForgetRequest::new(proof, &key(3)))
 }
 
-fn request_authenticate() -> LaterRequest {
-    LaterRequest::Authenticate(AuthenticateRequest { proof: Some(proof()) })
+fn request_authenticate() -> MetaRequest {
+    MetaRequest::Authenticate(AuthenticateRequest { proof: Some(proof()) })
 }
 
 fn response_authenticate() -> MetaResponse {
@@ -864,12 +850,12 @@ fn response_authenticate() -> MetaResponse {
     MetaResponse::Peers(page)
 }
 
-fn request_keyring() -> LaterRequest {
-    LaterRequest::Keyring(KeyringRequest { proof: Some(proof()), version: 0 })
+fn request_keyring() -> MetaRequest {
+    MetaRequest::Keyring(KeyringRequest { proof: Some(proof()), version: 0 })
 }
 
-fn request_change(change: SecretChange) -> LaterRequest {
-    LaterRequest::ChangeSecrets(ChangeSecretsRequest { proof: Some(proof()), change })
+fn request_change(change: SecretChange) -> MetaRequest {
+    MetaRequest::ChangeSecrets(ChangeSecretsRequest { proof: Some(proof()), change })
 }
 
 fn add() -> SecretChange {

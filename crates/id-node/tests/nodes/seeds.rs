@@ -7,7 +7,7 @@ use id_node::{
     id_client::{
         Client,
         id_proto::{
-            ErrorCode, LaterRequest, MembershipProof, MetaResponse, Network, PeersPage, Seed,
+            ErrorCode, MembershipProof, MetaRequest, MetaResponse, Network, PeersPage, Seed,
             version::META_ALPN,
         },
     },
@@ -105,7 +105,7 @@ async fn host_without_a_valid_proof_gets_no_gossip_connection() {
                 assert_eq!(connection.alpn(), META_ALPN);
                 let (mut send, mut recv) = connection.accept_bi().await.unwrap();
                 let frame = recv.read_to_end(128).await.unwrap();
-                if let Ok(LaterRequest::Authenticate(request)) = LaterRequest::decode(&frame[1..]) {
+                if let Ok(MetaRequest::Authenticate(request)) = MetaRequest::decode(&frame[1..]) {
                     let body = respond(request.proof.unwrap()).encode();
                     send.write_all(&[&[body.len() as u8], &body[..]].concat()).await.unwrap();
                     send.finish().unwrap();

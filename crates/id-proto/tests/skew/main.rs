@@ -21,9 +21,9 @@ use std::fmt::Debug;
 
 use id_proto::{
     About, DecodeError, DiscoverReport, ErrorCode, Explanation, GossipMessage, IntroducersReport,
-    LaterRequest, Leave, MetaRequest, MetaResponse, NameChange, NamedBlob, PeerAnnouncement,
-    PeerEntry, PeersPage, SignedKeyring, StatedPeer, Statement, StatusReport, Ticket,
-    UnverifiedAnnouncement, UnverifiedLeave, WhoamiResponse,
+    Leave, MetaRequest, MetaResponse, NameChange, NamedBlob, PeerAnnouncement, PeerEntry,
+    PeersPage, SignedKeyring, StatedPeer, Statement, StatusReport, Ticket, UnverifiedAnnouncement,
+    UnverifiedLeave, WhoamiResponse,
     iroh_base::SecretKey,
     roster::{RosterInvitation, SyncReader},
     version::REGISTRY,
@@ -76,7 +76,7 @@ fn frozen_types_round_trip_the_vectors() {
 fn requests_of_versions_5_and_6_round_trip_through_todays_types() {
     for vector in REQUESTS.iter().filter(|vector| vector.bytes()[0] >= 13) {
         let bytes = encode(&decode::<released::Request>(&vector.bytes()));
-        assert_eq!(LaterRequest::decode(&bytes).unwrap().encode(), bytes);
+        assert_eq!(MetaRequest::decode(&bytes).unwrap().encode(), bytes);
     }
 }
 
@@ -204,10 +204,8 @@ fn unknown_gossip_variant_is_rejected() {
 /// The server answers `Unsupported` to what it can name so.
 #[test]
 fn unknown_request_variant_is_rejected() {
-    assert_unknown(MetaRequest::decode(&encode(&next::Request::Reboot(1))), 17);
-    // Today's release uses 17 and more itself.
     let number = REGISTRY.iter().find(|it| it.name == "MetaRequest").unwrap().variants.len() as u32;
-    assert_unknown(LaterRequest::decode(&encode(&(number, 1u8))), number);
+    assert_unknown(MetaRequest::decode(&encode(&(number, 1u8))), number);
 }
 
 /// What a release decodes by: it refuses a number that it doesn't know before anything else, and
@@ -351,10 +349,9 @@ fn last_release_rejects_reconcile() {
 }
 
 #[test]
-fn earlier_releases_reject_list_all_peers_by_number() {
+fn earlier_releases_reject_list_all_peers() {
     let request = vectors::REQUEST_LIST_ALL_PEERS.bytes();
     assert!(postcard::from_bytes::<released::Request>(&request).is_err());
-    assert_unknown(MetaRequest::decode(&request), 25);
 }
 
 #[test]
