@@ -122,59 +122,43 @@ impl PeerAnnouncement {
     }
 }
 
+/// The optional contents of an announcement. They are items of its address list, and count towards
+/// [`MAX_ADDRS`].
+#[derive(Debug, Clone, Copy)]
+pub struct Extensions<'a> {
+    /// The author's tags. If they are too large to be [inline](Tags::is_inline), the announcement
+    /// contains only their digest and a few short tags, and the full
+    /// [set](SignedAnnouncement::tag_set) is attached to it.
+    pub tags: &'a Tags,
+    /// The version of the author's [`Keyring`](crate::Keyring).
+    pub keyring: Option<u64>,
+    /// The author's failure timeout, within [`FAILURE_TIMEOUTS`].
+    ///
+    /// Above the default, the announcement omits the capability bit for refuting suspicions. A
+    /// reader that skips the timeout then removes the author only when its announcement is stale.
+    pub failure_timeout: Duration,
+    /// The neighbours that would notice the author's failure. An author that names watchers must
+    /// keep them current. It must also respond to recalls, which are requests for a new
+    /// announcement.
+    pub watchers: Option<Watchers>,
+}
+
+impl<'a> Extensions<'a> {
+    /// Returns extensions with `tags` and the default failure timeout.
+    pub fn new(tags: &'a Tags) -> Self {
+        Self { tags, keyring: None, failure_timeout: DEFAULT_FAILURE_TIMEOUT, watchers: None }
+    }
+}
+
 impl SignedAnnouncement {
-    /// Signs an announcement that carries `tags` and advertises refutation of
+    /// Signs an announcement that carries `extensions` and advertises refutation of
     /// [suspicions](crate::Suspicion).
-    ///
-    /// These extensions are items of the address list, and count towards [`MAX_ADDRS`]. If the tags
-    /// are too large to be [inline](Tags::is_inline), the announcement contains only their digest
-    /// and a few short tags. The full [set](Self::tag_set) is then attached to the result.
-    pub fn sign_tagged(
+    pub fn sign_with(
         announcement: PeerAnnouncement,
-        tags: &Tags,
+        extensions: Extensions<'_>,
         key: &SecretKey,
     ) -> Result<Self, SignError> {
-        Self::sign_with_keyring(announcement, tags, None, key)
-    }
-
-    /// Signs like [`Self::sign_tagged`], with one more item for the version of the node's
-    /// [`Keyring`](crate::Keyring).
-    pub fn sign_with_keyring(
-        announcement: PeerAnnouncement,
-        tags: &Tags,
-        keyring: Option<u64>,
-        key: &SecretKey,
-    ) -> Result<Self, SignError> {
-        Self::sign_with_timeout(announcement, tags, keyring, DEFAULT_FAILURE_TIMEOUT, key)
-    }
-
-    /// Signs like [`Self::sign_with_keyring`], and announces a `failure_timeout` within
-    /// [`FAILURE_TIMEOUTS`].
-    ///
-    /// Releases up to ec6c41b assume the default timeout for every peer. With a longer timeout, the
-    /// announcement therefore omits the capability bit for refuting suspicions, so that those
-    /// releases remove the author only when its announcement is stale.
-    pub fn sign_with_timeout(
-        announcement: PeerAnnouncement,
-        tags: &Tags,
-        keyring: Option<u64>,
-        failure_timeout: Duration,
-        key: &SecretKey,
-    ) -> Result<Self, SignError> {
-        Self::sign_with_watchers(announcement, tags, keyring, failure_timeout, None, key)
-    }
-
-    /// Signs like [`Self::sign_with_timeout`], and names the author's `watchers`: the neighbours
-    /// that would notice its failure. An author that names watchers must keep them current. It must
-    /// also respond to recalls, which are requests for a new announcement.
-    pub fn sign_with_watchers(
-        announcement: PeerAnnouncement,
-        tags: &Tags,
-        keyring: Option<u64>,
-        failure_timeout: Duration,
-        watchers: Option<Watchers>,
-        key: &SecretKey,
-    ) -> Result<Self, SignError> {
+        let Extensions { tags, keyring, failure_timeout, watchers } = extensions;
         if announcement.node_id != key.public() {
             return Err(SignError::NotTheAuthor);
         }
@@ -397,9 +381,8 @@ mod tests {
     fn earlier_releases_suspect_only_peers_that_tolerate_their_timers() {
         let items = |secs| {
             let (timeout, tags) = (Duration::from_secs(secs), Tags::default());
-            let signed =
-                SignedAnnouncement::sign_with_timeout(draft(), &tags, None, timeout, &key());
-            let signed = signed.ok()?;
+            let extensions = Extensions { failure_timeout: timeout, ..Extensions::new(&tags) };
+            let signed = SignedAnnouncement::sign_with(draft(), extensions, &key()).ok()?;
             assert!(signed.refutes() && signed.failure_timeout() == timeout);
             Some((
                 signed.items().len(),

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use id_proto::{
-    GossipMessage, Invitation, Leave, Network, NetworkError, ParsePeerError, PeerAnnouncement,
-    PeerRef, SignError, SignedAnnouncement, SignedLeave, Statement, Tags, Ticket,
+    Extensions, GossipMessage, Invitation, Leave, Network, NetworkError, ParsePeerError,
+    PeerAnnouncement, PeerRef, SignError, SignedAnnouncement, SignedLeave, Statement, Tags, Ticket,
     UnverifiedAnnouncement, Word,
     iroh_base::{EndpointAddr, SecretKey, TransportAddr},
     limits::{
@@ -122,12 +122,15 @@ fn claimed_author_matches_decoder() {
 fn capabilities_item_is_not_an_address() {
     let plain = SignedAnnouncement::sign(announcement(), &secret(1)).unwrap();
     let no_tags = Tags::default();
-    let refuting = SignedAnnouncement::sign_tagged(announcement(), &no_tags, &secret(1)).unwrap();
+    let refuting =
+        SignedAnnouncement::sign_with(announcement(), Extensions::new(&no_tags), &secret(1))
+            .unwrap();
     assert!(!plain.refutes() && refuting.refutes());
     let read = UnverifiedAnnouncement::decode(refuting.bytes()).unwrap().verify().unwrap();
     assert_eq!(*read, announcement(), "it is no address");
     assert!(read.refutes());
-    let not_the_author = SignedAnnouncement::sign_tagged(announcement(), &no_tags, &secret(2));
+    let not_the_author =
+        SignedAnnouncement::sign_with(announcement(), Extensions::new(&no_tags), &secret(2));
     assert_eq!(not_the_author.unwrap_err(), SignError::NotTheAuthor);
 }
 
@@ -136,7 +139,8 @@ fn tags_item_is_not_an_address() {
     let long = "v".repeat(60);
     let tags = Tags::new([("role", "db"), ("a", &long), ("b", &long), ("empty", "")]).unwrap();
     let draft = PeerAnnouncement { addrs: Vec::new(), ..announcement() };
-    let signed = SignedAnnouncement::sign_tagged(draft.clone(), &tags, &secret(1)).unwrap();
+    let signed =
+        SignedAnnouncement::sign_with(draft.clone(), Extensions::new(&tags), &secret(1)).unwrap();
     let read = UnverifiedAnnouncement::decode(signed.bytes()).unwrap().verify().unwrap();
     assert_eq!(*read, draft, "they are no addresses");
     assert!(read.refutes());
@@ -163,7 +167,9 @@ fn maximum_tags_leave_room_for_relay() {
     for lens in [vec![94, 64], vec![64, 94], vec![33, 94, 31], vec![52, 53, 53], vec![4; 39]] {
         let pairs = lens.iter().enumerate().map(|(i, len)| tag(i, *len));
         let tags = Tags::new(pairs).unwrap();
-        let signed = SignedAnnouncement::sign_tagged(draft.clone(), &tags, &secret(1)).unwrap();
+        let signed =
+            SignedAnnouncement::sign_with(draft.clone(), Extensions::new(&tags), &secret(1))
+                .unwrap();
         assert_eq!(signed.without_tag_set().tags(), tags.iter().collect::<Vec<_>>());
         assert_eq!(signed.tag_digest(), None);
     }
@@ -172,7 +178,12 @@ fn maximum_tags_leave_room_for_relay() {
 #[test]
 fn only_the_signed_tag_set_attaches() {
     let signed = |tags: &str| {
-        SignedAnnouncement::sign_tagged(announcement(), &tags.parse().unwrap(), &secret(1)).unwrap()
+        SignedAnnouncement::sign_with(
+            announcement(),
+            Extensions::new(&tags.parse().unwrap()),
+            &secret(1),
+        )
+        .unwrap()
     };
     let [old, new] = ["1", "2"].map(|it| signed(&format!("v={it},url={}", it.repeat(4000))));
     assert!(new.bytes().len() <= signed("v=2").bytes().len() + 18);

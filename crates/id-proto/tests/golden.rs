@@ -24,15 +24,15 @@ use std::{collections::BTreeSet, time::Duration};
 use id_proto::{
     About, AuthenticateRequest, AuthorBudget, BlobHash, BlobKey, BlobName, BlobsPage,
     ChangeSecretsRequest, CopyRequest, DecodeError, DeleteRequest, Departed, DiscoverReport,
-    DiscoverRequest, ErrorCode, Exclusion, ExplainRequest, Explanation, FindRequest, ForgetRequest,
-    GetRequest, GossipMessage, IfTaken, Introducer, IntroducersReport, IntroducersRequest,
-    Invitation, Keyring, KeyringRequest, KeyringSecret, LastDial, LastRefusal, Leave,
-    ListPeersRequest, ListRequest, Lost, MetaRequest, MetaResponse, NameChange, NamedBlob, Network,
-    NextDial, PeerAnnouncement, PeerEntry, PeerState, PeersPage, PutRequest, RenameRequest,
-    Retraction, SecretChange, SecretState, Signed, SignedAnnouncement, SignedKeyring, SignedLeave,
-    SignedSuspicion, Source, StatedPeer, StatesRequest, StatusReport, StatusRequest, Suspicion,
-    Tags, Ticket, UnverifiedAnnouncement, UnverifiedLeave, UnverifiedRetraction,
-    UnverifiedSuspicion, WhoamiRequest, WhoamiResponse, Word,
+    DiscoverRequest, ErrorCode, Exclusion, ExplainRequest, Explanation, Extensions, FindRequest,
+    ForgetRequest, GetRequest, GossipMessage, IfTaken, Introducer, IntroducersReport,
+    IntroducersRequest, Invitation, Keyring, KeyringRequest, KeyringSecret, LastDial, LastRefusal,
+    Leave, ListPeersRequest, ListRequest, Lost, MetaRequest, MetaResponse, NameChange, NamedBlob,
+    Network, NextDial, PeerAnnouncement, PeerEntry, PeerState, PeersPage, PutRequest,
+    RenameRequest, Retraction, SecretChange, SecretState, Signed, SignedAnnouncement,
+    SignedKeyring, SignedLeave, SignedSuspicion, Source, StatedPeer, StatesRequest, StatusReport,
+    StatusRequest, Suspicion, Tags, Ticket, UnverifiedAnnouncement, UnverifiedLeave,
+    UnverifiedRetraction, UnverifiedSuspicion, WhoamiRequest, WhoamiResponse, Word,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
     version::{META_ALPN, REGISTRY},
 };
@@ -769,27 +769,30 @@ fn leave() -> SignedLeave {
 
 fn refuting_announcement() -> SignedAnnouncement {
     let announcement = bare_announcement().statement().clone();
-    SignedAnnouncement::sign_tagged(announcement, &Tags::default(), &secret(2)).unwrap()
+    SignedAnnouncement::sign_with(announcement, Extensions::new(&Tags::default()), &secret(2))
+        .unwrap()
 }
 
 fn tagged_announcement() -> SignedAnnouncement {
     let announcement = bare_announcement().statement().clone();
     let tags = Tags::new([("role", "db"), ("version", "1.2")]).unwrap();
-    SignedAnnouncement::sign_tagged(announcement, &tags, &secret(2)).unwrap()
+    SignedAnnouncement::sign_with(announcement, Extensions::new(&tags), &secret(2)).unwrap()
 }
 
 fn timeout_announcement() -> SignedAnnouncement {
     let (announcement, timeout) =
         (bare_announcement().statement().clone(), Duration::from_secs(30));
-    SignedAnnouncement::sign_with_timeout(announcement, &Tags::default(), None, timeout, &secret(2))
-        .unwrap()
+    let no_tags = Tags::default();
+    let extensions = Extensions { failure_timeout: timeout, ..Extensions::new(&no_tags) };
+    SignedAnnouncement::sign_with(announcement, extensions, &secret(2)).unwrap()
 }
 
 fn keyring_announcement() -> SignedAnnouncement {
     let announcement = bare_announcement().statement().clone();
     let version = Some(keyring().version);
     let no_tags = Tags::default();
-    SignedAnnouncement::sign_with_keyring(announcement, &no_tags, version, &secret(2)).unwrap()
+    let extensions = Extensions { keyring: version, ..Extensions::new(&no_tags) };
+    SignedAnnouncement::sign_with(announcement, extensions, &secret(2)).unwrap()
 }
 
 fn retraction() -> Signed<Retraction> {

@@ -11,7 +11,7 @@ use id_client::{
     Alone, CrawlReport, CrawledPeer, Depth, DialOutcome, Dialled, FailKind, FailStage, Graph,
     Limits, PathKind, PeerStatus, RejectReason, Route, StopReason, Told,
     id_proto::{
-        Network, PeerAnnouncement, PeerState, SignedAnnouncement, Tags,
+        Extensions, Network, PeerAnnouncement, PeerState, SignedAnnouncement, Tags,
         iroh_base::{SecretKey, TransportAddr},
     },
 };
@@ -301,7 +301,7 @@ pub fn extras() -> Extras {
     let tagged = |seed, tags: &[(&str, &str)]| {
         let announcement = announcement(seed, None).statement().clone();
         let tags = Tags::new(tags.iter().copied()).unwrap();
-        SignedAnnouncement::sign_tagged(announcement, &tags, &key(seed)).unwrap()
+        SignedAnnouncement::sign_with(announcement, Extensions::new(&tags), &key(seed)).unwrap()
     };
     let (suspect, lost) = (announcement(2, None), announcement(9, Some("cellar\u{202e}")));
     let mut absence = Absence::default();

@@ -7,7 +7,9 @@ use std::{
 
 use id_client::{
     Graph, Limits,
-    id_proto::{PeerEntry, PeerState, SignedAnnouncement, Source, Tags, iroh_base::SecretKey},
+    id_proto::{
+        Extensions, PeerEntry, PeerState, SignedAnnouncement, Source, Tags, iroh_base::SecretKey,
+    },
 };
 use id_render::{
     Absence, Status,
@@ -43,7 +45,12 @@ const FILTERS: [(&str, &[usize]); 5] = [
 fn announcement(seed: u8, tags: &str) -> SignedAnnouncement {
     let statement = samples::announcement(seed, Some(&format!("host-{seed}"))).statement().clone();
     let tags: Tags = tags.parse().unwrap();
-    SignedAnnouncement::sign_tagged(statement, &tags, &SecretKey::from_bytes(&[seed; 32])).unwrap()
+    SignedAnnouncement::sign_with(
+        statement,
+        Extensions::new(&tags),
+        &SecretKey::from_bytes(&[seed; 32]),
+    )
+    .unwrap()
 }
 
 /// Returns what a source collects. A crawl cannot dial every second peer.

@@ -1,7 +1,7 @@
 //! The values of the vectors of large tags.
 
 use id_proto::{
-    PeersPage, RpcRequest, RpcResponse, SignedAnnouncement, TagSet, Tags, TagsRequest,
+    Extensions, PeersPage, RpcRequest, RpcResponse, SignedAnnouncement, TagSet, Tags, TagsRequest,
     UnverifiedAnnouncement, limits::MAX_TAGS_WAIT,
 };
 
@@ -49,7 +49,7 @@ fn set() -> TagSet {
 
 fn announcement() -> SignedAnnouncement {
     let announcement = bare_announcement().statement().clone();
-    SignedAnnouncement::sign_tagged(announcement, &tags(), &secret(2)).unwrap()
+    SignedAnnouncement::sign_with(announcement, Extensions::new(&tags()), &secret(2)).unwrap()
 }
 
 fn request() -> TagsRequest {

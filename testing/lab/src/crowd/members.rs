@@ -9,8 +9,8 @@ use std::{
 
 use anyhow::{Context, Result};
 use id_proto::{
-    GossipMessage, IdRange, Leave, Network, PeerAnnouncement, PeerEntry, SignedAnnouncement,
-    SignedLeave, SignedSuspicion, Source, Suspicion, Tags,
+    Extensions, GossipMessage, IdRange, Leave, Network, PeerAnnouncement, PeerEntry,
+    SignedAnnouncement, SignedLeave, SignedSuspicion, Source, Suspicion, Tags,
     iroh_base::{PublicKey, SecretKey, TransportAddr},
     limits,
 };
@@ -188,7 +188,8 @@ impl Members {
             addrs: vec![TransportAddr::Ip(addr(number))],
             agent: AGENT.to_owned(),
         };
-        let signed = SignedAnnouncement::sign_tagged(announcement, &Tags::default(), &key)?;
+        let signed =
+            SignedAnnouncement::sign_with(announcement, Extensions::new(&Tags::default()), &key)?;
         let message = GossipMessage::announce(&signed);
         self.table.insert(signed.node_id, (signed, Some(number)));
         Ok(message)

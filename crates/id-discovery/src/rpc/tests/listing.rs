@@ -1,5 +1,7 @@
 //! The pages and limits of `ListPeers`.
 
+use id_proto::Extensions;
+
 use super::*;
 
 /// [`call`] fails on a response above the size limit.
@@ -48,7 +50,12 @@ async fn large_table_does_not_block_the_requests_for_its_tags() {
     let tags = id_proto::Tags::new([("notes", "n".repeat(1000))]).unwrap();
     table.extend((1..=n_tagged).map(|seed| {
         let key = SecretKey::from_bytes(&[seed; 32]);
-        SignedAnnouncement::sign_tagged(sign(&key, short).statement().clone(), &tags, &key).unwrap()
+        SignedAnnouncement::sign_with(
+            sign(&key, short).statement().clone(),
+            Extensions::new(&tags),
+            &key,
+        )
+        .unwrap()
     }));
     table.sort_by_key(|peer| peer.node_id);
     let n_entries = table.len() + 1;

@@ -131,7 +131,7 @@ fn decode_saved(bytes: &[u8], verified: &Verified<'_>) -> Option<Content> {
 
 #[cfg(test)]
 mod tests {
-    use id_proto::{Network, PeerAnnouncement, PeerState, Tags, iroh_base::SecretKey};
+    use id_proto::{Extensions, Network, PeerAnnouncement, PeerState, Tags, iroh_base::SecretKey};
 
     use super::*;
 
@@ -178,7 +178,8 @@ mod tests {
         let (key, since) = (SecretKey::from_bytes(&[1; 32]), Duration::MAX);
         let tagged = |n: usize| {
             let tags = Tags::new([("notes", format!("{n:4090}"))]).unwrap();
-            SignedAnnouncement::sign_tagged(peer(1).statement().clone(), &tags, &key).unwrap()
+            SignedAnnouncement::sign_with(peer(1).statement().clone(), Extensions::new(&tags), &key)
+                .unwrap()
         };
         let peers: Vec<_> = (0..MAX_KNOWN).map(tagged).collect();
         let states = [SavedState::Present, SavedState::Gone(PeerState::Lost)].into_iter().cycle();

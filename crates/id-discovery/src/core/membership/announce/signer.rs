@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use id_proto::{
-    NetworkTag, PeerAnnouncement, SignedAnnouncement, Tags, Watchers, iroh_base::SecretKey, limits,
+    Extensions, NetworkTag, PeerAnnouncement, SignedAnnouncement, Tags, Watchers,
+    iroh_base::SecretKey, limits,
 };
 
 use super::OwnFacts;
@@ -46,9 +47,9 @@ impl Signer {
     ) -> SignedAnnouncement {
         let interval = clamp_interval(interval);
         let (Self { tags, key, .. }, TopicFields { tag, keyring, watchers }) = (self, fields);
-        let timeout = self.timeout.get();
-        let sign =
-            |it| SignedAnnouncement::sign_with_watchers(it, tags, keyring, timeout, watchers, key);
+        let extensions =
+            Extensions { tags, keyring, failure_timeout: self.timeout.get(), watchers };
+        let sign = |it| SignedAnnouncement::sign_with(it, extensions, key);
         let mut announcement = PeerAnnouncement {
             node_id: self.key.public(),
             name: self.facts.name.clone(),

@@ -1,6 +1,6 @@
 //! The cost of peers without a watcher, and of tables that keep differing.
 
-use id_proto::{SignedAnnouncement, Tags, Watchers, limits::DEFAULT_FAILURE_TIMEOUT};
+use id_proto::{Extensions, SignedAnnouncement, Tags, Watchers};
 
 use super::{
     fixture::{Peer, World, effects_of, probed, secs},
@@ -16,14 +16,8 @@ fn judge() -> World {
 fn announce_unwatched(world: &mut World, peer: &mut Peer) {
     let (draft, tags, watchers) =
         (peer.draft(world.now), Tags::default(), Some(Watchers::default()));
-    let signed = SignedAnnouncement::sign_with_watchers(
-        draft,
-        &tags,
-        None,
-        DEFAULT_FAILURE_TIMEOUT,
-        watchers,
-        &peer.key,
-    );
+    let extensions = Extensions { watchers, ..Extensions::new(&tags) };
+    let signed = SignedAnnouncement::sign_with(draft, extensions, &peer.key);
     world.hear(&signed.unwrap());
 }
 

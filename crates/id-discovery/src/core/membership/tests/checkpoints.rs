@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use id_proto::{PeerAnnouncement, PeerState, SignedAnnouncement, Tags, iroh_base::TransportAddr};
+use id_proto::{
+    Extensions, PeerAnnouncement, PeerState, SignedAnnouncement, Tags, iroh_base::TransportAddr,
+};
 
 use super::fixture::{Peer, World, secs};
 use crate::core::{
@@ -52,7 +54,9 @@ fn each_change_is_saved_once() {
         },
         |world, peer| {
             let (draft, tags) = (peer.draft(world.now), Tags::new([("role", "web")]).unwrap());
-            world.hear(&SignedAnnouncement::sign_tagged(draft, &tags, &peer.key).unwrap());
+            world.hear(
+                &SignedAnnouncement::sign_with(draft, Extensions::new(&tags), &peer.key).unwrap(),
+            );
         },
         |world, _| world.now.unix -= secs(86_400),
         |world, _| world.now.unix += secs(86_400),

@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    GossipMessage, Network, SignedAnnouncement, SignedSuspicion, Source, Suspicion, Tags, Watchers,
-    iroh_base::PublicKey, limits::DEFAULT_FAILURE_TIMEOUT,
+    Extensions, GossipMessage, Network, SignedAnnouncement, SignedSuspicion, Source, Suspicion,
+    Tags, Watchers, iroh_base::PublicKey,
 };
 
 use super::fixture::{Peer, UNIX_START, announced, config, facts, millis, secret, secs};
@@ -49,10 +49,9 @@ impl Surroundings {
         for (seed, watcher) in [(1, 0), (2, 0), (3, 0), (4, 1), (5, 4)] {
             let (mut peer, tags) = (Peer::new(seed), Tags::default());
             let watchers = Some(Watchers::from_iter([(&id(watcher)).into()]));
-            let (draft, timeout) = (peer.draft(at(secs(0))), DEFAULT_FAILURE_TIMEOUT);
-            let signed = SignedAnnouncement::sign_with_watchers(
-                draft, &tags, None, timeout, watchers, &peer.key,
-            );
+            let extensions = Extensions { watchers, ..Extensions::new(&tags) };
+            let signed =
+                SignedAnnouncement::sign_with(peer.draft(at(secs(0))), extensions, &peer.key);
             let heard = Moment::at(secs(0));
             table.insert(Arc::new(Entry::new(signed.unwrap(), Source::Gossip, id(seed), heard)));
             if watcher == 0 {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use id_client::FailKind;
 use id_proto::{
-    GossipMessage, Leave, Network, PeerAnnouncement, PeerEntry, SignedAnnouncement, SignedLeave,
-    Source, Statement, Tags, UnverifiedAnnouncement,
+    Extensions, GossipMessage, Leave, Network, PeerAnnouncement, PeerEntry, SignedAnnouncement,
+    SignedLeave, Source, Statement, Tags, UnverifiedAnnouncement,
     iroh_base::{PublicKey, SecretKey},
 };
 
@@ -105,7 +105,7 @@ impl Peer {
     }
 
     pub(super) fn sign(&self, draft: PeerAnnouncement) -> SignedAnnouncement {
-        SignedAnnouncement::sign_tagged(draft, &Tags::default(), &self.key).unwrap()
+        SignedAnnouncement::sign_with(draft, Extensions::new(&Tags::default()), &self.key).unwrap()
     }
 
     pub(in crate::core::membership) fn announce(&mut self, now: Now) -> SignedAnnouncement {

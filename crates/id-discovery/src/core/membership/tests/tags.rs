@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use id_proto::{
-    SignedAnnouncement, TagSet, Tags,
+    Extensions, SignedAnnouncement, TagSet, Tags,
     iroh_base::{PublicKey, TransportAddr},
 };
 
@@ -46,7 +46,7 @@ impl Peer {
     fn announce_tags(&mut self, world: &World, tags: &Tags) -> SignedAnnouncement {
         let mut draft = self.draft(world.now);
         draft.addrs.push(TransportAddr::Ip(([1, 1, 1, 1], 1).into()));
-        SignedAnnouncement::sign_tagged(draft, tags, &self.key).unwrap()
+        SignedAnnouncement::sign_with(draft, Extensions::new(tags), &self.key).unwrap()
     }
 }
 
