@@ -14,9 +14,7 @@ use anyhow::{Error, Result};
 use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
 
 use id_node::{
-    endpoint::RelayLogFilter,
-    output_queue::OutputQueue,
-    terminal::{is_coloured, log_filter},
+    endpoint::RelayLogFilter, output_queue::OutputQueue, terminal::is_coloured,
     text::without_tickets,
 };
 use id_render::sanitize;
@@ -71,7 +69,7 @@ pub(crate) fn init_logs(verbosity: u8) {
         0 => std::env::var("RUST_LOG").ok().filter(|filter| !filter.is_empty()),
         _ => None,
     };
-    let filter = from_env.and_then(|filter| EnvFilter::try_new(log_filter(&filter)).ok());
+    let filter = from_env.and_then(|filter| EnvFilter::try_new(filter).ok());
     tracing_subscriber::fmt()
         .with_env_filter(filter.unwrap_or_else(|| EnvFilter::new(default)))
         .with_writer(writer)

@@ -96,7 +96,7 @@ pub const VERSION: &str = match option_env!("ID_PROGRAM_VERSION") {
     None => id_discovery::daemon::VERSION,
 };
 
-/// Terminal detection and log filters, shared by the binaries.
+/// Terminal detection, shared by the binaries.
 #[cfg(feature = "settings")]
 pub mod terminal {
     use std::{env, io::IsTerminal};
@@ -110,43 +110,5 @@ pub mod terminal {
     /// [`NO_COLOR`](https://no-color.org).
     pub fn is_coloured(stream: &impl IsTerminal) -> bool {
         takes_escapes(stream) && env::var_os("NO_COLOR").is_none_or(|wish| wish.is_empty())
-    }
-
-    /// The top-level modules of `id_discovery` in earlier releases that kept their names, grouped
-    /// by the parent module that now contains them.
-    const MOVED: [(&str, &[&str]); 4] = [
-        ("core", &["membership", "overlay"]),
-        ("net", &["address_book", "interfaces", "relays"]),
-        ("store", &["blobs", "data_dir"]),
-        ("runtime", &["acceptor", "actor", "host", "registration", "rotation"]),
-    ];
-    /// The modules that were renamed, and their paths.
-    const RENAMED: [(&str, &str); 4] = [
-        ("discovery", "runtime::instance"),
-        ("rendezvous", "bootstrap::dht"),
-        ("service", "rpc"),
-        ("topic", "gossip"),
-    ];
-
-    /// Extends a log filter so that directives for the modules of earlier releases keep working.
-    pub fn log_filter(filter: &str) -> String {
-        let added = filter.split(',').filter_map(|it| current_directive(it.trim()));
-        // Of two equally specific directives, the last one wins.
-        added.chain([filter.to_owned()]).collect::<Vec<_>>().join(",")
-    }
-
-    /// Rewrites a log directive that names a module of an earlier release to that module's current
-    /// path in `id_discovery`.
-    fn current_directive(directive: &str) -> Option<String> {
-        let rest = directive.strip_prefix("id_node").or(directive.strip_prefix("id_discovery"))?;
-        let path = rest.strip_prefix("::").unwrap_or_default();
-        let (module, tail) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
-        let moved = MOVED.iter().find(|(_, modules)| modules.contains(&module));
-        let renamed = RENAMED.iter().find(|(old, _)| *old == module);
-        match (moved, renamed) {
-            (Some((layer, _)), _) => Some(format!("id_discovery::{layer}::{path}")),
-            (_, Some((_, new))) => Some(format!("id_discovery::{new}{tail}")),
-            _ => directive.starts_with("id_node").then(|| format!("id_discovery{rest}")),
-        }
     }
 }

@@ -25,7 +25,7 @@ use crate::{
     config_file::{LogFormat, LogLevel},
     endpoint::RelayLogFilter,
     output_queue::OutputQueue,
-    terminal::{is_coloured, log_filter},
+    terminal::is_coloured,
     text::without_tickets,
 };
 
@@ -90,7 +90,7 @@ pub(crate) fn n_dropped() -> u64 {
 /// Returns the filter in `RUST_LOG`, if it is set and valid.
 pub(crate) fn filter_by_variable() -> Option<EnvFilter> {
     let filter = std::env::var("RUST_LOG").ok().filter(|filter| !filter.is_empty())?;
-    EnvFilter::try_new(log_filter(&filter)).ok()
+    EnvFilter::try_new(filter).ok()
 }
 
 fn filter(level: LogLevel) -> EnvFilter {
@@ -200,16 +200,6 @@ mod tests {
     use std::process::Command;
 
     use super::*;
-
-    #[test]
-    fn node_directives_extend_to_discovery() {
-        let filter = "warn,id_node::topic=debug,id_node=info,id_discovery=error";
-        let both = format!("id_discovery::gossip=debug,id_discovery=info,{filter}");
-        assert_eq!(log_filter(filter), both);
-        assert_eq!(log_filter("info"), "info");
-        let moved = "id_discovery::runtime::actor=info,id_discovery::actor=info";
-        assert_eq!(log_filter("id_discovery::actor=info"), moved);
-    }
 
     const CHILD: &str = "ID_NODE_TEST_PANICS";
 
