@@ -104,7 +104,7 @@ pub(crate) struct PeersArgs {
     pub(crate) discover_to: Option<NodeArg>,
 
     /// Secret key for --discover-to: a file with 64 hex digits that only you can read
-    #[arg(long = "key", alias = "operator-key", value_name = "FILE")]
+    #[arg(long = "key", value_name = "FILE")]
     #[arg(requires = "discover_to", hide_short_help = true)]
     pub(crate) operator_key: Option<PathBuf>,
 

@@ -150,10 +150,10 @@ fn conflicting_flags_are_rejected() {
     assert!(peers(&["--rpc", "--gossip"]).is_err());
     assert!(peers(&["--resume", "file", "--gossip"]).is_ok());
     assert!(peers(&["--json", "--format", "tsv"]).is_err());
-    assert!(peers(&["--discover", "--discover-to", ID, "--operator-key", "file"]).is_err());
+    assert!(peers(&["--discover", "--discover-to", ID, "--key", "file"]).is_err());
     assert!(peers(&["--discover-to", ID]).is_err(), "needs a key");
-    assert!(peers(&["--operator-key", "file"]).is_err(), "needs a node");
-    assert!(peers(&["--discover-to", ID, "--operator-key", "file"]).is_ok());
+    assert!(peers(&["--key", "file"]).is_err(), "needs a node");
+    assert!(peers(&["--discover-to", ID, "--key", "file"]).is_ok());
     assert!(peers(&["--gossip", "--discover"]).is_ok());
     assert!(peers(&["--relay", "default", "--no-relay"]).is_err());
     assert!(peers(&["--topic-secret", "a", "--topic-secret-file", "b"]).is_err());

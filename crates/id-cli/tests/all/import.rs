@@ -118,7 +118,7 @@ async fn import_needs_operator_key() {
         fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
     }
     let node = mine.nodes[0].ticket().to_string();
-    let to = ["--discover-to", &node, "--operator-key", file.to_str().unwrap()];
+    let to = ["--discover-to", &node, "--key", file.to_str().unwrap()];
     refused(&to, &["not_operator", &key.public().to_string()]);
     assert!(mine.nodes[0].view().entries.is_empty());
 
