@@ -68,7 +68,6 @@ pub use id_discovery::{
 };
 pub use node::Node;
 
-/// Argument of [`Node::spawn_in`], which only the binary uses.
 #[doc(hidden)]
 pub use id_discovery::daemon::SecretSettings;
 
@@ -87,6 +86,9 @@ pub use id_discovery::daemon::{
     HUB_ADVICE_CHANNEL, HUBS_CHANNEL, HostConfig, check_names, lookup_host, resolve_seed,
 };
 
+#[cfg(feature = "program")]
+#[doc(hidden)]
+pub use crate::node::DaemonOptions;
 pub use crate::node::Observer;
 
 /// The package version and, if known, the source commit: `0.1.1+05d117e`.

@@ -43,6 +43,20 @@ pub struct Node {
     served: Arc<ServerState>,
 }
 
+/// The parts of the `id-node` program's configuration that a [`NodeConfig`] lacks.
+#[cfg(feature = "program")]
+#[derive(Debug, Default)]
+pub struct DaemonOptions {
+    /// The declared services, and the node's other tags.
+    pub services: services::Config,
+    /// The relay that makes the node a hub.
+    pub relay: Option<crate::relay::Listener>,
+    /// The secrets, if the network of the [`NodeConfig`] is not all of them.
+    pub secrets: Option<SecretSettings>,
+    /// The settings that contain host names.
+    pub hosts: HostConfig,
+}
+
 impl Node {
     /// Starts a node on `endpoint`. No other code may accept connections on that endpoint.
     ///
@@ -52,19 +66,10 @@ impl Node {
     ///
     /// Fails if the configuration is invalid. Unreachable peers are not an error.
     pub async fn spawn(endpoint: Endpoint, config: NodeConfig) -> Result<Self, NodeError> {
-        let secrets = SecretSettings::of(config.network.clone());
-        Self::start(
-            endpoint,
-            config,
-            Tags::default(),
-            secrets,
-            HostConfig::default(),
-            serve_discovery_only(true),
-        )
-        .await
+        Self::without_services(endpoint, config, HostConfig::default()).await
     }
 
-    /// Starts a node like [`Node::spawn`], with `tags` in its first announcement.
+    /// Starts a node as the `id-node` program does, with services if its network is private.
     ///
     /// The endpoint must have no hooks, because the node accepts request connections by a faster
     /// path that needs half the packets and bypasses hooks.
@@ -72,94 +77,14 @@ impl Node {
     /// # Errors
     ///
     /// See [`Node::spawn`].
-    pub async fn spawn_without_hooks(
-        endpoint: Endpoint,
-        config: NodeConfig,
-        tags: Tags,
-    ) -> Result<Self, NodeError> {
-        let secrets = SecretSettings::of(config.network.clone());
-        Self::start(
-            endpoint,
-            config,
-            tags,
-            secrets,
-            HostConfig::default(),
-            serve_discovery_only(false),
-        )
-        .await
-    }
-
-    /// Starts a node like [`Node::spawn_without_hooks`], in the networks of `secrets` instead of
-    /// that of `config`.
-    ///
-    /// # Errors
-    ///
-    /// See [`Node::spawn`].
-    #[doc(hidden)]
-    pub async fn spawn_in(
-        endpoint: Endpoint,
-        config: NodeConfig,
-        tags: Tags,
-        secrets: SecretSettings,
-    ) -> Result<Self, NodeError> {
-        Self::start(
-            endpoint,
-            config,
-            tags,
-            secrets,
-            HostConfig::default(),
-            serve_discovery_only(false),
-        )
-        .await
-    }
-
-    /// Starts a node like [`Node::spawn_in`], with the settings that contain host names.
-    ///
-    /// # Errors
-    ///
-    /// See [`Node::spawn`].
-    #[doc(hidden)]
-    pub async fn spawn_with_hosts(
-        endpoint: Endpoint,
-        config: NodeConfig,
-        tags: Tags,
-        secrets: SecretSettings,
-        hosts: HostConfig,
-    ) -> Result<Self, NodeError> {
-        Self::start(endpoint, config, tags, secrets, hosts, serve_discovery_only(false)).await
-    }
-
-    /// Starts a node like [`Node::spawn_with_hosts`], with services if its network is private.
-    ///
-    /// # Errors
-    ///
-    /// See [`Node::spawn`].
     #[cfg(feature = "program")]
     #[doc(hidden)]
-    pub async fn spawn_with_services(
+    pub async fn spawn_daemon(
         endpoint: Endpoint,
         config: NodeConfig,
-        declared: services::Config,
-        secrets: SecretSettings,
-        hosts: HostConfig,
+        DaemonOptions { services: declared, relay, secrets, mut hosts }: DaemonOptions,
     ) -> Result<(Self, Services), NodeError> {
-        Self::spawn_with_relay(endpoint, config, (declared, None), secrets, hosts).await
-    }
-
-    /// Starts a node like [`Node::spawn_with_services`], as a hub if `relay` is set.
-    ///
-    /// # Errors
-    ///
-    /// See [`Node::spawn`].
-    #[cfg(feature = "program")]
-    #[doc(hidden)]
-    pub async fn spawn_with_relay(
-        endpoint: Endpoint,
-        config: NodeConfig,
-        (declared, relay): (services::Config, Option<crate::relay::Listener>),
-        secrets: SecretSettings,
-        mut hosts: HostConfig,
-    ) -> Result<(Self, Services), NodeError> {
+        let secrets = secrets.unwrap_or_else(|| SecretSettings::of(config.network.clone()));
         let startup = services::Startup::check(&endpoint, declared, config.data_dir.clone()).await;
         let (tags, mut started, mut relaying) = (startup.tags(), None, None);
         hosts.relay = relay.as_ref().map(crate::relay::Listener::counts);
@@ -190,6 +115,16 @@ impl Node {
     #[cfg(feature = "program")]
     pub(crate) fn report_sponsor(&self, (id, addr): id_discovery::daemon::enrolment::Sponsor) {
         self.discovery.reader().responder().routes.reached_at(id, addr);
+    }
+
+    async fn without_services(
+        endpoint: Endpoint,
+        config: NodeConfig,
+        hosts: HostConfig,
+    ) -> Result<Self, NodeError> {
+        let secrets = SecretSettings::of(config.network.clone());
+        let serve = |discovery: &Discovery| discovery.serve_with(Vec::new(), true);
+        Self::start(endpoint, config, Tags::default(), secrets, hosts, serve).await
     }
 
     async fn start(
@@ -465,13 +400,6 @@ impl Node {
     }
 }
 
-/// Serves only the discovery protocols.
-fn serve_discovery_only(
-    has_hooks: bool,
-) -> impl FnOnce(&Discovery) -> Result<Acceptor, RegisterError> {
-    move |discovery| discovery.serve_alone(has_hooks)
-}
-
 /// Time without a new peer after which the table counts as settled. Origin: this is longer than a
 /// table sync takes, and longer than a broadcast takes to reach 1,000 nodes.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -485,40 +413,20 @@ pub struct Observer {
 
 impl Observer {
     /// Starts joining the network of `config`, typically [`NodeConfig::observer`] with bootstrap
-    /// peers. The role in `config` is ignored.
+    /// peers, and through the seeds of `hosts`. The role in `config` is ignored, and nothing is
+    /// advertised.
     ///
     /// # Errors
     ///
     /// See [`Node::spawn`].
-    pub async fn join(endpoint: Endpoint, config: NodeConfig) -> Result<Self, NodeError> {
-        Self::join_with_hosts(endpoint, config, HostConfig::default()).await
-    }
-
-    /// Joins like [`Observer::join`], also through the seeds of `hosts`. Advertises nothing.
-    ///
-    /// # Errors
-    ///
-    /// See [`Node::spawn`].
-    #[doc(hidden)]
-    pub async fn join_with_hosts(
+    pub async fn join(
         endpoint: Endpoint,
         config: NodeConfig,
         hosts: HostConfig,
     ) -> Result<Self, NodeError> {
         let config = NodeConfig { role: Role::Observer, ..config };
         let hosts = HostConfig { advertise: Vec::new(), ..hosts };
-        let secrets = SecretSettings::of(config.network.clone());
-        Ok(Self {
-            node: Node::start(
-                endpoint,
-                config,
-                Tags::default(),
-                secrets,
-                hosts,
-                serve_discovery_only(true),
-            )
-            .await?,
-        })
+        Ok(Self { node: Node::without_services(endpoint, config, hosts).await? })
     }
 
     /// Waits until at least one peer is known and no new one has appeared for a second. Never

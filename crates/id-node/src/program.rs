@@ -9,7 +9,7 @@ use iroh::Endpoint;
 use tokio::{net::TcpListener, task::spawn_blocking, time::timeout};
 
 use crate::{
-    Node, NodeConfig,
+    DaemonOptions, Node, NodeConfig,
     cli::{
         self, Args, Command, Config, Given, Settings,
         enrolment::Plan,
@@ -272,10 +272,11 @@ async fn serve(
     };
     let dns = cli::listeners::listen_dns(settings).await?;
     let listening = Listening { http, is_hub: relay.is_some() };
-    let announced = (cli::listeners::announced(settings, listening), relay);
+    let services = cli::listeners::announced(settings, listening);
     let settings = &cli::enrolment::save_at_start(settings)?;
-    let (node, services) =
-        Node::spawn_with_relay(endpoint, config, announced, secrets, settings.hosts()).await?;
+    let options =
+        DaemonOptions { services, relay, secrets: Some(secrets), hosts: settings.hosts() };
+    let (node, services) = Node::spawn_daemon(endpoint, config, options).await?;
     sponsor.inspect(|sponsor| node.report_sponsor(*sponsor));
     relay_error.inspect(|error| node.report_relay_error(error));
     let _dns = dns.map(|sockets| services.serve_dns(sockets));

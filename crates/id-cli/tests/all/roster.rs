@@ -10,7 +10,7 @@ use std::{
 
 use id_harness::Process;
 use id_node::{
-    AccessList, HostConfig, Node, NodeConfig, SecretSettings,
+    AccessList, DaemonOptions, Node, NodeConfig, SecretSettings,
     data_dir::DataDir,
     endpoint::{self, EndpointOptions},
     id_client::Client,
@@ -57,15 +57,16 @@ impl Cellar {
         let options =
             EndpointOptions { secret_key: Some(dir.identity().unwrap()), ..on_loopback() };
         let specs = vec!["web=9,check=none".parse().unwrap()];
-        let (node, services) = Node::spawn_with_services(
-            endpoint::bind(options).await.unwrap(),
-            config,
-            services::Config { specs, ..Default::default() },
-            SecretSettings::of(network),
-            HostConfig::default(),
-        )
-        .await
-        .unwrap();
+        let services = services::Config { specs, ..Default::default() };
+        let daemon = DaemonOptions {
+            services,
+            secrets: Some(SecretSettings::of(network)),
+            ..Default::default()
+        };
+        let (node, services) =
+            Node::spawn_daemon(endpoint::bind(options).await.unwrap(), config, daemon)
+                .await
+                .unwrap();
         note(&node, &dir);
         Self { node, services, home }
     }

@@ -3,11 +3,11 @@
 use std::{path::Path, sync::Arc};
 
 use id_node::{
-    AccessList, Node, NodeConfig, SecretSettings,
+    AccessList, DaemonOptions, Node, NodeConfig, SecretSettings,
     data_dir::{DataDir, RuntimeFile},
     endpoint::{self, EndpointOptions},
 };
-use id_proto::{Network, Tags, iroh_base::PublicKey};
+use id_proto::{Network, iroh_base::PublicKey};
 use tokio::time::timeout;
 
 use crate::{
@@ -34,7 +34,8 @@ async fn member(dir: Arc<DataDir>, operator: PublicKey, through: Option<&Node>) 
     };
     config.membership.access = access;
     dir.save_network(&network).unwrap();
-    Node::spawn_in(endpoint.await.unwrap(), config, Tags::default(), secrets).await.unwrap()
+    let options = DaemonOptions { secrets: Some(secrets), ..Default::default() };
+    Node::spawn_daemon(endpoint.await.unwrap(), config, options).await.unwrap().0
 }
 
 /// Writes the runtime file, as `id-node` does.

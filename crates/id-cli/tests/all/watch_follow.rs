@@ -4,7 +4,7 @@
 use std::{path::Path, process::Stdio, sync::Arc, time::Duration};
 
 use id_node::{
-    AccessList, Node, NodeConfig, SecretSettings,
+    AccessList, DaemonOptions, Node, NodeConfig, SecretSettings,
     data_dir::{DataDir, RuntimeFile},
     endpoint::{self, EndpointOptions},
     http::HttpServer,
@@ -44,8 +44,9 @@ impl Local {
         dir.save_network(&office("old")).unwrap();
         let bind = Some(([127, 0, 0, 1], 0).into());
         let endpoint = endpoint::bind(EndpointOptions { bind, ..EndpointOptions::default() });
-        let node = Node::spawn_in(endpoint.await.unwrap(), config, Tags::default(), secrets);
-        let local = Self { node: node.await.unwrap(), dir, home };
+        let options = DaemonOptions { secrets: Some(secrets), ..Default::default() };
+        let (node, _) = Node::spawn_daemon(endpoint.await.unwrap(), config, options).await.unwrap();
+        let local = Self { node, dir, home };
         local.dir.write_runtime_file(&local.runtime_file()).unwrap();
         local
     }

@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use id_proto::{Tags, roster::RosterInvitation};
-use iroh::Endpoint;
+use id_proto::roster::RosterInvitation;
 use tokio::sync::watch;
 
 use super::discovery::Discovery;
 use crate::{
     core::{RegisterError, View},
-    net::{Advertiser, HostConfig, Supervisor},
+    net::Supervisor,
     rpc::{Responder, operator::ReloadEnd},
     runtime::{
-        Command, NodeConfig, NodeError,
+        Command,
         acceptor::{Acceptor, Protocol},
         gate::Gate,
-        rotation::{Launch, Reader, SecretSettings},
+        rotation::Reader,
     },
 };
 
@@ -57,23 +56,7 @@ impl Discovery {
         self.0.offer_invitation(invitation).await;
     }
 
-    /// Starts discovery without a builder.
-    #[doc(hidden)]
-    pub fn start(endpoint: Endpoint, config: NodeConfig, tags: Tags) -> Result<Self, NodeError> {
-        config.check()?;
-        let (secrets, hosts) = (SecretSettings::of(config.network.clone()), HostConfig::default());
-        let launch = Launch { endpoint, host: None, config, tags, hosts, secrets };
-        let node = launch.configured().start_with(Advertiser::default(), Supervisor::default())?;
-        Ok(Self::new(node, None))
-    }
-
-    /// Serves only the discovery protocols. `has_hooks` is whether the endpoint has hooks.
-    #[doc(hidden)]
-    pub fn serve_alone(&self, has_hooks: bool) -> Result<Acceptor, RegisterError> {
-        self.serve_with(Vec::new(), has_hooks)
-    }
-
-    /// Like [`Self::serve_alone`], with further protocols.
+    /// Serves the discovery protocols and `protocols`. `has_hooks` is whether the endpoint has hooks.
     #[doc(hidden)]
     pub fn serve_with(
         &self,

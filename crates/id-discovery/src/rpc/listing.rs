@@ -77,12 +77,8 @@ impl Responder {
         self.filled(time, |view| self.awaits(view, &concerns)).await.is_ok()
     }
 
-    /// Waits briefly while the table is filling. Returns the table as `Ok`, or as `Err` if it is
-    /// still filling.
-    pub async fn filled_table(&self) -> Result<Arc<View>, Arc<View>> {
-        self.filled(FILL_TIMEOUT, |view| self.judge(view, |it| it.is_filling())).await
-    }
-
+    /// Waits up to `time` while the table is filling. Returns the table as `Ok`, or as `Err` if it
+    /// is still filling.
     async fn filled(
         &self,
         time: Duration,

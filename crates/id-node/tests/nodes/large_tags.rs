@@ -123,7 +123,8 @@ async fn listing_crawl_and_observer_have_whole_sets() {
         assert!(report.peers.iter().flat_map(|peer| &peer.announcement).any(|it| has(it, &tags)));
 
         let config = through(&[&seed], NodeConfig::observer(Network::public()));
-        let observer = Observer::join(lab.endpoint().await, config).await.unwrap();
+        let observer =
+            Observer::join(lab.endpoint().await, config, Default::default()).await.unwrap();
         awaited("the table", observer.settled()).await;
         assert!(observer.entries().iter().any(|entry| has(&entry.announcement, &tags)));
     })

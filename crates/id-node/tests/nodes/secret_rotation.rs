@@ -5,13 +5,11 @@ use std::{path::Path, sync::Arc, time::Duration};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use id_discovery::{Discovery, PeerEvent};
 use id_node::{
-    AccessList, BlobStore, Node, NodeConfig, SecretSettings,
+    AccessList, BlobStore, DaemonOptions, Node, NodeConfig, SecretSettings,
     data_dir::DataDir,
     id_client::{
         Client, FailKind, ToldKeyring,
-        id_proto::{
-            Exclusion, Network, SecretChange, Tags, iroh_base::PublicKey, roster::RosterChange,
-        },
+        id_proto::{Exclusion, Network, SecretChange, iroh_base::PublicKey, roster::RosterChange},
     },
     iroh::{
         Endpoint, EndpointAddr, SecretKey, address_lookup::memory::MemoryLookup,
@@ -37,7 +35,8 @@ async fn member(lab: &Lab, home: &Path, operator: PublicKey, bootstrap: &[&Node]
         AccessList { own: own.into(), operators: own.into(), ..AccessList::default() };
     let secrets = SecretSettings { operators: own.into(), ..SecretSettings::of(private("old")) };
     let config = through(bootstrap, config);
-    Node::spawn_in(endpoint, config, Tags::default(), secrets).await.unwrap()
+    let options = DaemonOptions { secrets: Some(secrets), ..Default::default() };
+    Node::spawn_daemon(endpoint, config, options).await.unwrap().0
 }
 
 /// Applies a change to the keyring. Returns the resulting primary network, with the accepted ones.

@@ -7,7 +7,7 @@ mod roster;
 mod streams;
 
 use futures::FutureExt;
-use id_node::{HostConfig, Node, SecretSettings, services};
+use id_node::{DaemonOptions, Node, services};
 use id_proto::{
     iroh_base::SecretKey,
     services::wire::{MEMBER_ALPN, Refusal, Request, Response},
@@ -35,14 +35,8 @@ async fn only_a_members_valid_request_reaches_the_backend() {
         let backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let spec = format!("db={},check=none", backend.local_addr().unwrap()).parse().unwrap();
         let declared = services::Config { specs: vec![spec], ..Default::default() };
-        let (config, secrets) = (fast(private("ours")), SecretSettings::of(private("ours")));
-        let start = Node::spawn_with_services(
-            lab.endpoint().await,
-            config,
-            declared,
-            secrets,
-            HostConfig::default(),
-        );
+        let options = DaemonOptions { services: declared, ..Default::default() };
+        let start = Node::spawn_daemon(lab.endpoint().await, fast(private("ours")), options);
         let (host, _services) = start.await.unwrap();
 
         let (bare, foreign) = (lab.endpoint().await, lab.node(fast(private("theirs"))).await);
@@ -74,9 +68,8 @@ async fn service_user_cannot_forward_a_privileged_port() {
     lab(async |lab| {
         let (user, program) = (SecretKey::generate(), lab.endpoint().await);
         let declared = services::Config { users: [user.public()].into(), ..Default::default() };
-        let (config, secrets) = (fast(private("ours")), SecretSettings::of(private("ours")));
-        let (endpoint, hosts) = (lab.endpoint().await, HostConfig::default());
-        let start = Node::spawn_with_services(endpoint, config, declared, secrets, hosts);
+        let options = DaemonOptions { services: declared, ..Default::default() };
+        let start = Node::spawn_daemon(lab.endpoint().await, fast(private("ours")), options);
         let (node, _services) = start.await.unwrap();
         let forward = async |port: u16| {
             let (listen, service) = (([127, 0, 0, 1], port).into(), "web".parse().unwrap());

@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt, stream::BoxStream};
-use id_discovery::{BlobStore, DhtBootstrap, Discovery, Network, SecretSettings, Tags};
+use id_discovery::{BlobStore, DhtBootstrap, Discovery, Network};
 use id_node::{
-    HostConfig, Node, NodeConfig,
+    DaemonOptions, HostConfig, Node, NodeConfig,
     iroh::{
         PublicKey, SecretKey,
         address_lookup::{AddressLookup, Error, Item},
@@ -43,10 +43,8 @@ async fn node(lab: &Lab, dht: Option<DhtBootstrap>) -> Node {
         ..NodeConfig::new(Network::public())
     };
     let hosts = HostConfig { advertise: vec!["localhost".parse().unwrap()], ..Default::default() };
-    let secrets = SecretSettings::of(Network::public());
-    Node::spawn_with_hosts(lab.endpoint().await, config, Tags::default(), secrets, hosts)
-        .await
-        .unwrap()
+    let options = DaemonOptions { hosts, ..Default::default() };
+    Node::spawn_daemon(lab.endpoint().await, config, options).await.unwrap().0
 }
 
 #[tokio::test]

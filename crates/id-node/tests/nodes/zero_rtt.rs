@@ -10,11 +10,11 @@ use std::{
 };
 
 use id_node::{
-    Node, NodeConfig,
+    DaemonOptions, Node, NodeConfig,
     id_client::{
         Client,
         id_proto::{
-            DiscoverRequest, ErrorCode, MetaRequest, MetaResponse, Network, Tags, WhoamiRequest,
+            DiscoverRequest, ErrorCode, MetaRequest, MetaResponse, Network, WhoamiRequest,
             iroh_base::PublicKey, version::META_ALPN,
         },
     },
@@ -105,7 +105,8 @@ async fn early_query_is_served_but_mutation_awaits_handshake() {
     lab(async |lab| {
         let config = NodeConfig::new(Network::public());
         let endpoint = lab.endpoint().await;
-        let node = Node::spawn_without_hooks(endpoint, config, Tags::default()).await.unwrap();
+        let (node, _) =
+            Node::spawn_daemon(endpoint, config, DaemonOptions::default()).await.unwrap();
         let proof = |caller| Some(Network::public().prove(&caller, &node.id()));
 
         let (client, caller, is_cut) = early(lab, &node).await;

@@ -44,5 +44,5 @@ async fn join(settings: &Settings) -> Option<Observer> {
         bootstrap_dns: settings.bootstrap_dns.clone(),
         ..NodeConfig::observer(settings.network.clone())
     };
-    Observer::join_with_hosts(endpoint, config, settings.hosts()).await.ok()
+    Observer::join(endpoint, config, settings.hosts()).await.ok()
 }

@@ -45,7 +45,7 @@ impl Search<'_> {
             return Err(no_bootstrap().into());
         }
         let hosts = HostConfig { uses_system_dns: true, ..HostConfig::default() };
-        let observer = Observer::join_with_hosts(self.endpoint.clone(), config, hosts);
+        let observer = Observer::join(self.endpoint.clone(), config, hosts);
         let observer = observer.await.context("can't join the network")?;
         let (stopped_by, first) = self.listen_until_joined(&observer, bootstrap).await;
         let mut entries = observer.entries();

@@ -122,7 +122,7 @@ impl Prepared {
 
     /// Starts the node. `advertiser` and `supervisor` are used only if this is the endpoint's first
     /// network.
-    pub(crate) fn start_with(
+    fn start_with(
         self,
         advertiser: Advertiser,
         supervisor: Supervisor,

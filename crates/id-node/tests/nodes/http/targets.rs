@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, path::Path, sync::Arc};
 
 use id_node::{
-    AccessList, Node, NodeConfig, SecretSettings,
+    AccessList, DaemonOptions, Node, NodeConfig, SecretSettings,
     data_dir::DataDir,
     http::{HostNames, HttpServer},
     id_client::{
@@ -40,8 +40,9 @@ impl Machine {
         config.membership.access =
             AccessList { own: own.into(), operators: own.into(), ..AccessList::default() };
         let endpoint = lab.endpoint_of(dir.identity().unwrap()).await;
-        let secrets = SecretSettings::of(office());
-        let node = Node::spawn_in(endpoint, config, Tags::default(), secrets).await.unwrap();
+        let options =
+            DaemonOptions { secrets: Some(SecretSettings::of(office())), ..Default::default() };
+        let (node, _) = Node::spawn_daemon(endpoint, config, options).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         Self { server: node.serve_http(listener, HostNames::default()).unwrap(), node }
     }
@@ -97,7 +98,9 @@ fn open(home: &Path) -> Arc<DataDir> {
 
 async fn announcing(lab: &Lab, name: &str, tags: Tags, bootstrap: &[&Node]) -> Node {
     let config = NodeConfig { name: Some(name.to_owned()), ..NodeConfig::new(office()) };
-    Node::spawn_without_hooks(lab.endpoint().await, through(bootstrap, config), tags).await.unwrap()
+    let mut options = DaemonOptions::default();
+    options.services.tags = tags;
+    Node::spawn_daemon(lab.endpoint().await, through(bootstrap, config), options).await.unwrap().0
 }
 
 fn pointing_at(addr: SocketAddr) -> Tags {

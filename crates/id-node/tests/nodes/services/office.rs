@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use id_node::{
-    HostConfig, Node, SecretSettings,
+    DaemonOptions, Node, SecretSettings,
     services::{self, Services, Stream},
 };
 use id_proto::{
@@ -44,8 +44,9 @@ impl Host {
     ) -> Self {
         let (user, config) = (SecretKey::generate(), fast(secrets.network.clone()));
         let (endpoint, config) = (lab.endpoint().await, through(peers, config));
-        let (declared, hosts) = (declare(specs, &user), HostConfig::default());
-        let start = Node::spawn_with_services(endpoint, config, declared, secrets, hosts);
+        let services = declare(specs, &user);
+        let options = DaemonOptions { services, secrets: Some(secrets), ..Default::default() };
+        let start = Node::spawn_daemon(endpoint, config, options);
         let (node, services) = Box::pin(start).await.unwrap();
         for peer in peers {
             until(&node, "the peer is known", |view| knows(view, peer.id())).await;
