@@ -174,7 +174,7 @@ impl MemoryNetwork {
     }
 
     /// Appends arbitrary bytes as an entry to the table of peer `i`.
-    pub fn with_item(mut self, i: usize, item: Vec<u8>) -> Self {
+    pub(crate) fn with_item(mut self, i: usize, item: Vec<u8>) -> Self {
         self.node_mut(i).items.push(item.into());
         self
     }

@@ -34,7 +34,7 @@ impl UncheckedPage {
     }
 
     /// Returns the number of entries to verify.
-    pub fn n_news(&self) -> usize {
+    pub(crate) fn n_news(&self) -> usize {
         self.news.len()
     }
 

@@ -75,7 +75,7 @@ impl Service {
     }
 
     /// Creates a service for one network.
-    #[cfg(any(test, feature = "test-util"))]
+    #[cfg(test)]
     pub(crate) fn of(node: Responder) -> Self {
         let (networks, busy) = (Networks::default(), node.busy.clone());
         // Dropping the handle does not remove the last network.

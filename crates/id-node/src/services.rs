@@ -267,7 +267,7 @@ impl Services {
 
     /// Serves DNS until the handle is dropped.
     #[cfg(feature = "program")]
-    pub fn serve_dns(&self, sockets: dns::Sockets) -> AbortOnDropHandle<()> {
+    pub(crate) fn serve_dns(&self, sockets: dns::Sockets) -> AbortOnDropHandle<()> {
         let server = Arc::new(dns::Server::new(self.shared.clone(), sockets));
         self.supervisor.spawn_restarting("dns server", move || server.clone().run())
     }

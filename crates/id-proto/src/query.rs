@@ -325,13 +325,6 @@ impl PeerEntry<UnverifiedAnnouncement> {
             verified_age: self.verified_age,
         })
     }
-
-    /// Calls [`Self::verify`] on each entry, and returns the results in the same order.
-    pub fn verify_all(
-        entries: Vec<Self>,
-    ) -> Vec<Result<PeerEntry<SignedAnnouncement>, BadSignature>> {
-        entries.into_iter().map(Self::verify).collect()
-    }
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {

@@ -35,7 +35,6 @@ pub mod daemon {
             closer::Closer,
             hosts::{HostConfig, MAX_SEEDS},
             hubs::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL, RelayCounts},
-            interfaces::interface_index,
             plain_quic::responds_at,
             resolver::lookup_host,
             supervisor::Supervisor,

@@ -1,4 +1,4 @@
-//! Entry points for fuzzers and benchmarks: private parsers, and services over synthetic tables.
+//! Entry points for fuzzers and benchmarks: private parsers, and synthetic peer tables.
 //!
 //! Each function only forwards to the code that a node runs on input from disk, DNS, mDNS or the
 //! DHT, or uses to serve its peer table.
@@ -10,11 +10,6 @@ use id_proto::{
     Network, PeerState, SignedAnnouncement, Source,
     iroh_base::{EndpointAddr, PublicKey, SecretKey},
     roster::{BucketDigests, SignedRecord},
-    version::META_ALPN,
-};
-use iroh::{
-    Endpoint,
-    protocol::{Router, RouterBuilder},
 };
 
 use crate::{
@@ -23,7 +18,7 @@ use crate::{
         dht::record::{Records, Slot, SlotId, SlotKind},
     },
     core::membership::{Entry, Moment, SavedState},
-    rpc::{Responder, Service, synthetic},
+    rpc::{Responder, synthetic},
     store::data_dir::{self, KeptKeyring, files, keyring, known},
 };
 pub use crate::{
@@ -33,17 +28,6 @@ pub use crate::{
     },
     gossip::fuzz::gossip_frame,
 };
-
-/// Serves RPC on `endpoint` as a node of the public network that announces `own` and lists `peers`.
-pub fn serve_table(
-    endpoint: Endpoint,
-    own: SignedAnnouncement,
-    peers: Vec<SignedAnnouncement>,
-) -> RouterBuilder {
-    let service = Service::of(synthetic::responder(own, peers));
-    let router = Router::builder(endpoint).incoming_filter(service.incoming_filter());
-    router.accept(META_ALPN, service)
-}
 
 /// An entry of a synthetic peer table.
 #[derive(Debug, Clone)]

@@ -48,7 +48,7 @@ impl AccessList {
     }
 
     /// Returns whether `peer` may upload, rename and delete blobs.
-    pub fn is_writer(&self, peer: &PublicKey) -> bool {
+    pub(crate) fn is_writer(&self, peer: &PublicKey) -> bool {
         let is_named = self.writers.contains(peer) || self.operators.contains(peer);
         is_named && self.admits(peer)
     }

@@ -64,27 +64,6 @@ use id_proto::{
 
 #[cfg(test)]
 pub(crate) use self::table::decode_cache;
-pub use self::{
-    announce::OwnFacts,
-    config::MembershipConfig,
-    event::{Moment, Now, RemovalReason, SyncEnd, Verdict},
-    outbox::{News, Stats},
-    table::{Entry, Share, refusals::Refusal},
-    view::{Introducer, View, peers::stated},
-};
-pub(crate) use self::{
-    announce::seq::floor_without_record,
-    beacons::BeaconResult,
-    checkpoint::{Checkpoint, Checkpoints},
-    dials::DialReason,
-    event::ProbeResult,
-    neighbours::FEW_NEIGHBOURS,
-    peers::{PeerIps, SavedPeer, SavedState},
-    sync::digests::TableStatus,
-    table::ById,
-    tags::{TagRequest, TagState},
-    topics::{Links, TopicPlan},
-};
 use self::{
     announce::{Announcer, jitter},
     dials::{Dials, configured::ConfiguredPeers, verifier::Verifier},
@@ -104,6 +83,27 @@ use self::{
     tags::TagSets,
     topics::Topic,
     view::{DialTimes, Knowledge},
+};
+pub(crate) use self::{
+    announce::{OwnFacts, seq::floor_without_record},
+    beacons::BeaconResult,
+    checkpoint::{Checkpoint, Checkpoints},
+    dials::DialReason,
+    event::{ProbeResult, SyncEnd, Verdict},
+    neighbours::FEW_NEIGHBOURS,
+    outbox::News,
+    peers::{PeerIps, SavedPeer, SavedState},
+    sync::digests::TableStatus,
+    table::ById,
+    tags::{TagRequest, TagState},
+    topics::{Links, TopicPlan},
+};
+pub use self::{
+    config::MembershipConfig,
+    event::{Moment, Now, RemovalReason},
+    outbox::Stats,
+    table::{Entry, Share, refusals::Refusal},
+    view::{Introducer, View, peers::stated},
 };
 use crate::core::{
     AccessList, Bucket,

@@ -283,7 +283,7 @@ impl Routes {
     }
 
     /// Records the IP address from which a peer responded to a dial.
-    pub fn answered_from(&self, peer: PublicKey, ip: IpAddr) {
+    pub(crate) fn answered_from(&self, peer: PublicKey, ip: IpAddr) {
         let mut known = self.lock();
         if known.places.len() >= MAX_DIALLED {
             known.places.pop_first();

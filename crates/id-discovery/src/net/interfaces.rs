@@ -121,7 +121,7 @@ impl Interfaces {
 }
 
 /// Returns the system's index of the interface `name`.
-pub fn interface_index(name: &str) -> Option<u32> {
+pub(crate) fn interface_index(name: &str) -> Option<u32> {
     Interfaces::now().iter().find(|it| it.name == name).map(|it| it.index)
 }
 

@@ -1,8 +1,8 @@
 //! Synthetic peer tables, for tests and benchmarks.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use id_proto::{Network, SignedAnnouncement, Source};
+use id_proto::{Network, SignedAnnouncement};
 #[cfg(feature = "daemon")]
 use iroh::metrics::EndpointMetrics;
 use tokio::sync::watch;
@@ -11,14 +11,21 @@ use super::Responder;
 use crate::{
     core::{
         Counts, Role, View,
-        membership::{Entry, Moment, Stats, view::Knowledge},
+        membership::{Entry, Stats, view::Knowledge},
     },
     net::{Access, Clock, Evidence, Routes, status::Reports},
     rpc::operator::{self, Reloads},
 };
 
 /// Returns the state of a public node whose table contains `peers`, in this order.
+#[cfg(test)]
 pub(crate) fn responder(own: SignedAnnouncement, peers: Vec<SignedAnnouncement>) -> Responder {
+    use std::time::Duration;
+
+    use id_proto::Source;
+
+    use crate::core::membership::Moment;
+
     let heard = |announcement: SignedAnnouncement| {
         let introducer = announcement.node_id;
         let heard = Moment::before(Duration::ZERO, Duration::ZERO);

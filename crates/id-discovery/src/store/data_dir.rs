@@ -256,7 +256,10 @@ impl DataDir {
 
     /// Saves peers for the next run, most reliable first. Peers beyond the limit are dropped.
     #[doc(hidden)]
-    pub fn save_peers(&self, announcements: &[SignedAnnouncement]) -> Result<(), DataDirError> {
+    pub(crate) fn save_peers(
+        &self,
+        announcements: &[SignedAnnouncement],
+    ) -> Result<(), DataDirError> {
         self.write(PEERS, &files::encode(announcements))
     }
 

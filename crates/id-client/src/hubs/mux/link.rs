@@ -129,7 +129,7 @@ impl Link {
     }
 
     /// Records the round trip of a ping.
-    pub fn on_pong(&mut self, rtt: Duration) {
+    pub(crate) fn on_pong(&mut self, rtt: Duration) {
         self.rtt = self.rtt.min(rtt);
     }
 

@@ -93,7 +93,7 @@ impl Routes {
     }
 
     /// Returns the hubs through which `peer` was recently heard.
-    pub fn heard_at(&self, peer: &[u8; 32]) -> impl Iterator<Item = PublicKey> {
+    pub(crate) fn heard_at(&self, peer: &[u8; 32]) -> impl Iterator<Item = PublicKey> {
         self.peers.get(peer).into_iter().flat_map(|it| &it.heard).map(|it| it.0)
     }
 

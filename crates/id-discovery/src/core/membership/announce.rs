@@ -46,7 +46,7 @@ const FACTOR_GROWS_FROM_PEERS: u64 = 16;
 
 /// The announced properties of a node that may change while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwnFacts {
+pub(crate) struct OwnFacts {
     /// The node's name. More than [`limits::MAX_NAME_LEN`] bytes cause a panic.
     pub name: Option<String>,
     /// The number of blobs that the node holds.

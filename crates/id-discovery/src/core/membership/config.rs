@@ -93,7 +93,7 @@ impl MembershipConfig {
     /// Returns how often the table is scanned for stale peers: half the time after which a peer
     /// with this configuration is stale, but at least every 60 s, since other peers may announce
     /// more often.
-    pub fn sweep_interval(&self) -> Duration {
+    pub(crate) fn sweep_interval(&self) -> Duration {
         let half = self.announce_interval * (limits::STALE_INTERVALS / 2);
         half.clamp(Duration::from_secs(1), MAX_SWEEP_INTERVAL)
     }

@@ -15,7 +15,7 @@ use crate::core::{
 
 /// How a view differs from the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum News {
+pub(crate) enum News {
     /// It is identical.
     Nothing,
     /// Only counters differ. A peer that sends garbage can cause this at any rate.

@@ -219,7 +219,7 @@ const USUAL_INTERVAL_SECS: u32 = 30;
 
 impl View {
     /// Returns the report on introducers, with their budgets at `now`.
-    pub fn introducers_report(&self, now: Duration) -> IntroducersReport {
+    pub(crate) fn introducers_report(&self, now: Duration) -> IntroducersReport {
         let listed = self.introducers.iter().map(|it| self.introducer(it.share, now));
         IntroducersReport {
             table_size: self.entries.len() as u64,
