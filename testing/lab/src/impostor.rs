@@ -1,5 +1,5 @@
-//! A host without the secret that poses as a member of an early release. It knows the network's
-//! public tag, responds to mDNS, and accepts any proof.
+//! A host without the secret that poses as a member. It knows the network's public tag, responds to
+//! mDNS, accepts any proof, and claims not to support `Authenticate`.
 
 use std::{net::SocketAddr, time::SystemTime};
 

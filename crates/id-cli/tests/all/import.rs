@@ -100,7 +100,7 @@ async fn import_needs_operator_key() {
             assert!(ended.err.contains(what), "{what}: {}", ended.err);
         }
     };
-    // Earlier releases create no operator key.
+    // The data directory has no operator key.
     refused(
         &["--discover"],
         &["error: nothing was imported into this machine's node", "operator-key"],

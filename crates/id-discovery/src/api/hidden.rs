@@ -34,6 +34,7 @@ pub mod daemon {
             advertise::MAX_ADVERTISED,
             closer::Closer,
             hosts::{HostConfig, MAX_SEEDS},
+            http::{fetch, fetch_head},
             hubs::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL, RelayCounts},
             plain_quic::responds_at,
             resolver::lookup_host,

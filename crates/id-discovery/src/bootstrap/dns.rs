@@ -34,7 +34,10 @@ use self::{
 };
 use super::{Channel, Config, DISABLED, Report, Resolver};
 use crate::{
-    core::{KeyringHint, membership::Event, overlay::Source},
+    core::{
+        KeyringHint,
+        overlay::{Input, Source},
+    },
     net::{
         Context, Interfaces, KeyringHints, announce::most_useful, interfaces::NameServers, tracked,
     },
@@ -265,8 +268,7 @@ impl Driver {
             });
         if has_changed {
             self.n_policy_changes += 1;
-            self.resolver
-                .send(Event::PolicyChanged(context.policy_at(&context.endpoint.addr())).into());
+            self.resolver.send(Input::PolicyChanged(context.policy_at(&context.endpoint.addr())));
         }
     }
 

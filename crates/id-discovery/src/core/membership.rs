@@ -77,7 +77,7 @@ use self::{
     table::{
         Table,
         budgets::{Budget, Budgets},
-        release::Release,
+        participation::Participation,
         tombstones::{MAX_DEPARTED, Tombstones},
     },
     tags::TagSets,

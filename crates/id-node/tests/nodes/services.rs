@@ -30,7 +30,7 @@ async fn call(from: &Endpoint, to: &Node, request: &[u8]) -> Option<[u8; 3]> {
 
 #[tokio::test]
 async fn only_a_members_valid_request_reaches_the_backend() {
-    const DB: &[u8] = b"\0\x03\x02db";
+    const DB: &[u8] = b"\0\x04\x02db\x01";
     lab(async |lab| {
         let backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let spec = format!("db={},check=none", backend.local_addr().unwrap()).parse().unwrap();
@@ -53,12 +53,13 @@ async fn only_a_members_valid_request_reaches_the_backend() {
         assert_eq!(local.read::<Response>().await.unwrap(), Response::Refused(Refusal::UnknownKey));
 
         let member = lab.node(through(&[&host], fast(private("ours")))).await;
-        for invalid in [&b"\xff\xff"[..], b"\0\0", b"\0\x03\x02d."] {
+        // The last request lacks the flag for frames.
+        for invalid in [&b"\xff\xff"[..], b"\0\0", b"\0\x04\x02d.\x01", b"\0\x03\x02db"] {
             assert_eq!(awaited("a reset", call(member.endpoint(), &host, invalid)).await, None);
         }
         assert!(backend.accept().now_or_never().is_none());
         let served = async { tokio::join!(call(member.endpoint(), &host, DB), backend.accept()).0 };
-        assert_eq!(awaited("the member's stream", served).await, Some([0, 1, 0]));
+        assert_eq!(awaited("the member's stream", served).await, Some([0, 2, 0]));
     })
     .await;
 }

@@ -45,8 +45,8 @@ pub(super) fn named_by(world: &mut World, source: Source) -> Result<Finding> {
     };
     world.serve_zone(&zone)?;
     let mut n_listed = 0;
-    // The connections of one attempt: two for the proof, after a dial if the id is known.
-    let n_per_attempt = if matches!(source, Source::Srv | Source::Address) { 2 } else { 3 };
+    // The connections of one attempt: one for the proof, after a dial if the id is known.
+    let n_per_attempt = if matches!(source, Source::Srv | Source::Address) { 1 } else { 2 };
     for (host, member) in [(2, None), (3, Some(world.reference(1)?))] {
         let peers = named.clone().into_iter().chain(member).collect::<Vec<_>>().join(",");
         let mut flags = [&PRIVATE[..], &["--bootstrap-dns", NAME]].concat();

@@ -12,7 +12,7 @@ pub(crate) type ProbeResult = Result<UnverifiedAnnouncement, FailKind>;
 
 /// The outcome of a sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SyncEnd {
+pub(crate) enum SyncEnd {
     /// The whole table arrived.
     Complete,
     /// The table did not arrive, or only in part. A retry may succeed.
@@ -23,7 +23,7 @@ pub enum SyncEnd {
 
 /// The result of checking an announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// It was accepted, and its author is new to the table.
     New,
     /// It was accepted, and replaces an older one.

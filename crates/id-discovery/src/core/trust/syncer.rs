@@ -93,7 +93,7 @@ impl Syncer {
         self.links.on_change(source, secrets, &mut self.schedule, (now.mono, now.unix.as_secs()));
     }
 
-    /// Records a merged response. Earlier releases send no summary.
+    /// Records a merged response. `theirs` is `None` if the peer does not support `Sync`.
     pub(super) fn on_response(
         &mut self,
         job: Job,

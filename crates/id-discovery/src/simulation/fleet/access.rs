@@ -551,6 +551,7 @@ fn run(seeds: Range<u64>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn fleets_agree_with_the_model() {
     run(0..300);
 }

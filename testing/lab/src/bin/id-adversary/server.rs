@@ -79,7 +79,7 @@ async fn answer(
             answers.list_peers(host, &mut send).await?;
         }
         _ => {
-            write(&mut send, &MetaResponse::error(ErrorCode::Internal, "not today")).await?;
+            write(&mut send, &MetaResponse::error(ErrorCode::Unsupported, "not today")).await?;
         }
     }
     Ok(send.finish()?)

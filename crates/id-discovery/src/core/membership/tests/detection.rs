@@ -410,7 +410,7 @@ fn assert_fails_challenge(world: &mut World, peer: &Peer) {
 }
 
 #[test]
-fn peer_that_an_earlier_release_does_not_list_is_challenged() {
+fn peer_that_a_source_without_digests_omits_is_challenged() {
     let (mut world, peers) = network_with(5, |config| config.verify_gap = Some(secs(3600)));
     for is_recent in [true, false] {
         assert_eq!(world.node.syncs.source(), Some(world.neighbour()));

@@ -137,7 +137,7 @@ fn constant_changes_stay_within_the_author_limit() {
     assert!(at.len() >= 50 && at[0] - start <= millis(250), "and is heard: {}", at.len());
 }
 
-/// Release a7b9fe7 accepts a burst of three, of which one is kept for an immediate restart.
+/// The schedule plans with a burst of three, of which one is kept for an immediate restart.
 #[test]
 fn burst_reserves_one_announcement_for_a_restart() {
     let mut world = World::new();
@@ -178,7 +178,7 @@ fn queries_see_a_change_before_gossip_does() {
 
 /// Peers measure the gap on arrival, and a refused announcement is repeated only an interval later.
 #[test]
-fn private_tag_changes_are_limited_and_repeated_for_earlier_releases() {
+fn private_tag_changes_are_limited() {
     let mut world = World::settled();
     world.node.begin_with_known(Vec::new(), true, world.now);
     world.run_for(secs(12));
@@ -189,7 +189,7 @@ fn private_tag_changes_are_limited_and_repeated_for_earlier_releases() {
     }
     assert_eq!(sent.len(), 8 + 19, "a burst, and two a second");
     assert_eq!(announced(&effects_of(world.run_for(secs(1)))).len(), 1, "the last value");
-    assert_eq!(announced(&effects_of(world.run_for(secs(20)))).len(), 1, "and its repetition");
+    assert_eq!(announced(&effects_of(world.run_for(secs(20)))).len(), 0, "and no repetition");
 }
 
 #[test]

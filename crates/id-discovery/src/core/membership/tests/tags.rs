@@ -211,7 +211,7 @@ fn sources_are_deliverer_neighbour_and_author_with_backoff() {
 }
 
 #[test]
-fn earlier_release_is_queried_only_once() {
+fn source_without_tag_sets_is_queried_only_once() {
     let (mut world, mut peers) = (settled(), [1, 2].map(Peer::new));
     world.hear_tags(&mut peers[0], 1);
     assert_eq!(world.fail_requests(1, SyncEnd::NoSource), [world.neighbour()]);
