@@ -23,7 +23,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use id_proto::{
-    BlobKey, MembershipProof, NamedBlob, Network, NetworkTag, PeerEntry, PeersPage, RpcRequest,
+    BlobKey, MembershipProof, MetaRequest, NamedBlob, Network, NetworkTag, PeerEntry, PeersPage,
     SignedAnnouncement, StatusReport, StatusRequest, WhoamiRequest,
 };
 use iroh::{Endpoint, EndpointAddr, endpoint::QuicTransportConfig};
@@ -135,7 +135,7 @@ impl Client {
         &self,
         peer: EndpointAddr,
     ) -> impl Future<Output = Result<StatusReport, AskError>> + Send + 'static + use<> {
-        let request = |proof| RpcRequest::Status(StatusRequest { proof: Some(proof) });
+        let request = |proof| MetaRequest::Status(StatusRequest { proof: Some(proof) });
         let sent = self.clone().dial_and_send(peer, request);
         with_deadline(self.timeout, async { sent.await?.response?.status().await })
     }
@@ -315,8 +315,8 @@ impl Transport for Client {
     }
 }
 
-fn whoami_request(proof: MembershipProof) -> RpcRequest {
-    RpcRequest::Whoami(WhoamiRequest { proof: Some(proof) })
+fn whoami_request(proof: MembershipProof) -> MetaRequest {
+    MetaRequest::Whoami(WhoamiRequest { proof: Some(proof) })
 }
 
 type Verdicts = Vec<Result<VerifiedEntry, RejectReason>>;

@@ -229,7 +229,7 @@ pub struct NameChange {
 }
 
 impl NameChange {
-    /// Encodes the change for [`crate::RpcResponse::Changed`].
+    /// Encodes the change for [`crate::MetaResponse::Changed`].
     pub fn encode(&self) -> ByteBuf {
         ByteBuf::from(wire::encode(&wire::NameChange::V1(wire::NameChangeV1 {
             hash: self.hash.0,

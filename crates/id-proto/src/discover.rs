@@ -27,7 +27,7 @@ impl DiscoverReport {
         counts.into_iter().try_fold(0, u64::checked_add)
     }
 
-    /// Encodes the report for [`crate::RpcResponse::Discovered`].
+    /// Encodes the report for [`crate::MetaResponse::Discovered`].
     pub fn encode(&self) -> ByteBuf {
         ByteBuf::from(wire::encode(&wire::DiscoverReport::V1(wire::DiscoverReportV1 {
             n_new: self.n_new,

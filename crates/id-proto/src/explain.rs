@@ -171,7 +171,7 @@ pub struct Lost {
 }
 
 impl IntroducersReport {
-    /// Encodes the report for [`crate::RpcResponse::Introducers`], truncated to
+    /// Encodes the report for [`crate::MetaResponse::Introducers`], truncated to
     /// [`MAX_INTRODUCERS`].
     pub fn encode(&self) -> ByteBuf {
         let introducers = self.introducers.iter().take(MAX_INTRODUCERS);
@@ -229,7 +229,7 @@ impl Introducer {
 }
 
 impl Explanation<SignedAnnouncement> {
-    /// Encodes the explanation for [`crate::RpcResponse::Explanation`].
+    /// Encodes the explanation for [`crate::MetaResponse::Explanation`].
     pub fn encode(&self) -> ByteBuf {
         let entry = self.entry.as_ref().map(PeerEntry::encode);
         let introducer = self.introducer.as_ref().map(Introducer::encode);

@@ -118,9 +118,6 @@ pub use tags::{TagError, Tags};
 pub use tags_request::TagsRequest;
 pub use watchers::{IdPrefix, Watchers};
 
-/// The former name of [`MetaResponse`].
-pub type RpcResponse = MetaResponse;
-
 /// Runs the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -56,7 +56,7 @@ pub(crate) fn bounded_tags<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<[u8
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{DecodeError, RpcRequest};
+    use crate::{DecodeError, MetaRequest};
 
     #[test]
     fn request_keeps_the_newest_tags() {
@@ -64,9 +64,9 @@ mod tests {
         for (given, kept) in [(0, 0..0), (16, 0..16), (20, 4..20)] {
             let request = ListAllPeersRequest::new(Some([1; 32]), u32::MAX, tags[..given].to_vec());
             assert_eq!(request.former(), tags[kept]);
-            let request = RpcRequest::ListAllPeers(request);
+            let request = MetaRequest::ListAllPeers(request);
             assert_eq!(request.proof(), Some(&[1; 32]));
-            assert_eq!(RpcRequest::decode(&request.encode()), Ok(request));
+            assert_eq!(MetaRequest::decode(&request.encode()), Ok(request));
         }
     }
 
@@ -74,7 +74,7 @@ mod tests {
     fn request_with_too_many_tags_is_malformed() {
         let former = vec![[7; 16]; MAX_FORMER_TAGS + 1];
         let request = ListAllPeersRequest { proof: None, max_entries: 1, former };
-        let decoded = RpcRequest::decode(&RpcRequest::ListAllPeers(request).encode());
+        let decoded = MetaRequest::decode(&MetaRequest::ListAllPeers(request).encode());
         assert!(matches!(decoded, Err(DecodeError::Malformed(_))), "{decoded:?}");
     }
 }

@@ -183,7 +183,7 @@ mod tests {
     use iroh_base::SecretKey;
 
     use super::*;
-    use crate::{RpcRequest, limits::MAX_REQUEST_LEN};
+    use crate::{MetaRequest, limits::MAX_REQUEST_LEN};
 
     fn request(compare: &[u64], list: &[u64]) -> ReconcileRequest {
         let (compare, list) = (compare.to_vec(), list.to_vec());
@@ -232,6 +232,6 @@ mod tests {
     fn largest_query_fits_into_a_request() {
         let ranges: Vec<_> = (0..MAX_RANGES as u64).map(|n| 0x1_0000_0000 + n).collect();
         assert!(request(&[], &ranges).query().is_ok() && request(&[1], &ranges).query().is_err());
-        assert!(RpcRequest::Reconcile(request(&[], &ranges)).encode().len() <= MAX_REQUEST_LEN);
+        assert!(MetaRequest::Reconcile(request(&[], &ranges)).encode().len() <= MAX_REQUEST_LEN);
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A suspected or departed peer: an item of the response to
-/// [`RpcRequest::States`](crate::RpcRequest::States).
+/// [`MetaRequest::States`](crate::MetaRequest::States).
 #[derive(Debug, Clone)]
 pub struct StatedPeer<A> {
     /// The responder's last table entry for the peer.

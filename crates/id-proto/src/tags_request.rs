@@ -73,7 +73,7 @@ mod tests {
         let mut request = TagsRequest::new(Some([0; 32]), &wanted, Duration::MAX);
         assert_eq!(request.wanted().unwrap(), wanted[..MAX_REQUESTED_SETS]);
         assert!(
-            crate::RpcRequest::Tags(request.clone()).encode().len()
+            crate::MetaRequest::Tags(request.clone()).encode().len()
                 <= crate::limits::MAX_REQUEST_LEN
         );
         request.wait_ms = u16::MAX;

@@ -8,8 +8,8 @@ use id_proto::{
     About, AuthorBudget, BlobHash, BlobKey, BlobName, BlobsPage, DecodeError, Departed,
     DiscoverReport, DiscoverRequest, ErrorCode, Explanation, GetRequest, GossipMessage, IfTaken,
     Introducer, IntroducersReport, LastDial, LastRefusal, Leave, ListRequest, Lost, Match,
-    NameChange, NamedBlob, Network, NextDial, ParseBlobError, PeerAnnouncement, PeerEntry, PeerRef,
-    PeersPage, PutRequest, RenameRequest, RpcRequest, RpcResponse, SignError, Signed,
+    MetaRequest, MetaResponse, NameChange, NamedBlob, Network, NextDial, ParseBlobError,
+    PeerAnnouncement, PeerEntry, PeerRef, PeersPage, PutRequest, RenameRequest, SignError, Signed,
     SignedAnnouncement, SignedKeyring, StatedPeer, Statement, StatusReport, Ticket, Unverified,
     UnverifiedAnnouncement, UnverifiedLeave, UnverifiedRetraction, UnverifiedSuspicion, Word,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
@@ -88,7 +88,7 @@ const DECODERS: &[Decoder] = &[
         ],
     },
     Decoder {
-        decode: |bytes| RpcRequest::decode(bytes).map(drop),
+        decode: |bytes| MetaRequest::decode(bytes).map(drop),
         limit: MAX_REQUEST_LEN,
         variant_at: 0,
         wire_enum: "MetaRequest",
@@ -144,7 +144,7 @@ const DECODERS: &[Decoder] = &[
         accepts: &[&vectors::KEYRING],
     },
     Decoder {
-        decode: |bytes| RpcResponse::decode(bytes).map(drop),
+        decode: |bytes| MetaResponse::decode(bytes).map(drop),
         limit: MAX_RESPONSE_LEN,
         variant_at: 0,
         wire_enum: "MetaResponse",
@@ -274,17 +274,17 @@ proptest! {
         let _ = RosterInvitation::decode_bytes(&bytes);
         let mut reader = SyncReader::default();
         let _ = (reader.push(&vectors::SYNC_HEADER.bytes()), reader.push(&bytes));
-        if let Ok(RpcResponse::Peers(page)) = RpcResponse::decode(&bytes) {
+        if let Ok(MetaResponse::Peers(page)) = MetaResponse::decode(&bytes) {
             // The number of items is bounded by the page's size, whatever its length prefixes
             // claim.
             prop_assert!(page.items().count() <= bytes.len());
             page.items().flatten().for_each(|item| drop(PeerEntry::decode(item)));
         }
-        if let Ok(RpcResponse::Blobs(page)) = RpcResponse::decode(&bytes) {
+        if let Ok(MetaResponse::Blobs(page)) = MetaResponse::decode(&bytes) {
             prop_assert!(page.items().count() <= bytes.len());
             page.items().flatten().for_each(|item| drop(NamedBlob::decode(item)));
         }
-        if let Ok(RpcRequest::Discover(request)) = RpcRequest::decode(&bytes) {
+        if let Ok(MetaRequest::Discover(request)) = MetaRequest::decode(&bytes) {
             prop_assert!(request.items().count() <= bytes.len());
         }
     }
@@ -479,7 +479,7 @@ fn false_count_is_rejected() {
 fn invalid_utf8_is_rejected() {
     let mut bytes = vectors::RESPONSE_ERROR.bytes();
     *bytes.last_mut().unwrap() = 0xff;
-    let refused = RpcResponse::decode(&bytes).unwrap_err();
+    let refused = MetaResponse::decode(&bytes).unwrap_err();
     assert!(matches!(refused, DecodeError::Malformed(_)), "{refused:?}");
 }
 
@@ -783,7 +783,7 @@ fn invalid_explanation_key_names_its_field() {
     let refused = IntroducersReport::decode(&report).unwrap_err();
     assert_eq!(refused, DecodeError::OutOfBounds { field: "introducer" });
     let request = replace(&vectors::REQUEST_EXPLAIN.bytes(), key(3).as_bytes(), &no_point());
-    let RpcRequest::Explain(request) = RpcRequest::decode(&request).unwrap() else {
+    let MetaRequest::Explain(request) = MetaRequest::decode(&request).unwrap() else {
         unreachable!()
     };
     assert_eq!(request.node_id(), Err(DecodeError::OutOfBounds { field: "node_id" }));
@@ -971,15 +971,15 @@ fn page_fills_exactly_to_limit() {
     assert_eq!(page_len(&page), MAX_RESPONSE_LEN);
     assert!(!page.push(&[]));
 
-    let full = RpcResponse::Peers(page).encode();
-    assert!(RpcResponse::decode(&full).is_ok());
+    let full = MetaResponse::Peers(page).encode();
+    assert!(MetaResponse::decode(&full).is_ok());
 }
 
 #[test]
 fn false_item_length_ends_page() {
     let items = [&[2, 0xaa, 0xbb, 9][..], &[0xcc]].concat();
     let page = [&[2, items.len() as u8][..], &items, &[0]].concat();
-    let RpcResponse::Peers(page) = RpcResponse::decode(&page).unwrap() else { unreachable!() };
+    let MetaResponse::Peers(page) = MetaResponse::decode(&page).unwrap() else { unreachable!() };
     let items = page.items().collect::<Vec<_>>();
     assert_eq!(items[0], Ok(&[0xaa, 0xbb][..]));
     assert!(matches!(items[1..], [Err(DecodeError::Malformed(_))]), "{items:?}");
@@ -988,7 +988,7 @@ fn false_item_length_ends_page() {
 /// Varies the announcements' lengths to fill a request to its last byte.
 #[test]
 fn discover_request_fills_exactly_to_limit() {
-    let len = |request: &DiscoverRequest| RpcRequest::Discover(request.clone()).encode().len();
+    let len = |request: &DiscoverRequest| MetaRequest::Discover(request.clone()).encode().len();
     let named = |n: usize| {
         let announcement = PeerAnnouncement { name: Some("x".repeat(n)), ..announcement() };
         Signed::sign(announcement, &secret(1)).unwrap()
@@ -1008,8 +1008,8 @@ fn discover_request_fills_exactly_to_limit() {
     }
     assert_eq!(len(&request), MAX_REQUEST_LEN);
     assert!(!request.push(&named(0)));
-    let full = RpcRequest::Discover(request).encode();
-    assert!(RpcRequest::decode(&full).is_ok());
+    let full = MetaRequest::Discover(request).encode();
+    assert!(MetaRequest::decode(&full).is_ok());
 }
 
 #[test]
@@ -1024,7 +1024,7 @@ fn empty_discover_request_fits_any_announcement() {
 fn false_item_length_ends_discover_request() {
     let items = [&[2, 0xaa, 0xbb, 9][..], &[0xcc]].concat();
     let bytes = [&[5, 0, items.len() as u8][..], &items].concat();
-    let RpcRequest::Discover(read) = RpcRequest::decode(&bytes).unwrap() else { unreachable!() };
+    let MetaRequest::Discover(read) = MetaRequest::decode(&bytes).unwrap() else { unreachable!() };
     let items = read.items().collect::<Vec<_>>();
     assert_eq!(items[0], Ok(&[0xaa, 0xbb][..]));
     assert!(matches!(items[1..], [Err(DecodeError::Malformed(_))]), "{items:?}");
@@ -1075,20 +1075,20 @@ fn blob_name_bounds_are_enforced() {
 fn invalid_name_fails_on_access() {
     let refused = |field| Err(DecodeError::OutOfBounds { field });
     let put = replace(&vectors::REQUEST_PUT.bytes(), b"notes/today", b"notes\ntoday");
-    let RpcRequest::Put(put) = RpcRequest::decode(&put).unwrap() else { unreachable!() };
+    let MetaRequest::Put(put) = MetaRequest::decode(&put).unwrap() else { unreachable!() };
     assert_eq!(put.name(), refused("name"));
     let get = replace(&vectors::REQUEST_GET.bytes(), b"notes/today", b"notes\x7ftoday");
-    let RpcRequest::Get(get) = RpcRequest::decode(&get).unwrap() else { unreachable!() };
+    let MetaRequest::Get(get) = MetaRequest::decode(&get).unwrap() else { unreachable!() };
     assert_eq!(get.key(), Err(DecodeError::OutOfBounds { field: "name" }));
     let list = replace(&vectors::REQUEST_LIST.bytes(), b"notes", b"n\rtes");
-    let RpcRequest::List(list) = RpcRequest::decode(&list).unwrap() else { unreachable!() };
+    let MetaRequest::List(list) = MetaRequest::decode(&list).unwrap() else { unreachable!() };
     assert_eq!(list.after(), Err(DecodeError::OutOfBounds { field: "after" }));
     let rename = replace(&vectors::REQUEST_RENAME.bytes(), b"notes/today", b"notes\0today");
-    let RpcRequest::Rename(rename) = RpcRequest::decode(&rename).unwrap() else { unreachable!() };
+    let MetaRequest::Rename(rename) = MetaRequest::decode(&rename).unwrap() else { unreachable!() };
     assert_eq!(rename.from(), refused("from"));
     assert_eq!(rename.to(), Ok(blob_name("notes/älter")));
     let find = replace(&vectors::REQUEST_FIND.bytes(), b"today", b"t\tday");
-    let RpcRequest::Find(find) = RpcRequest::decode(&find).unwrap() else { unreachable!() };
+    let MetaRequest::Find(find) = MetaRequest::decode(&find).unwrap() else { unreachable!() };
     assert_eq!(find.query(), refused("query"));
     let item = replace(&vectors::NAMED_BLOB.bytes(), b"notes/today", b"notes\ntoday");
     assert_eq!(NamedBlob::decode(&item), Err(DecodeError::OutOfBounds { field: "name" }));
@@ -1099,14 +1099,14 @@ fn longest_name_messages_fit() {
     let name = blob_name(&"x".repeat(MAX_BLOB_NAME_LEN));
     let proof = Some([7; 32]);
     let requests = [
-        RpcRequest::Put(PutRequest::new(proof, &name, BlobHash([7; 32]), IfTaken::Replace)),
-        RpcRequest::Get(GetRequest::new(proof, &BlobKey::Name(name.clone()))),
-        RpcRequest::List(ListRequest::new(proof, Some(&name), u32::MAX)),
-        RpcRequest::Rename(RenameRequest::new(proof, &name, &name, IfTaken::Replace)),
+        MetaRequest::Put(PutRequest::new(proof, &name, BlobHash([7; 32]), IfTaken::Replace)),
+        MetaRequest::Get(GetRequest::new(proof, &BlobKey::Name(name.clone()))),
+        MetaRequest::List(ListRequest::new(proof, Some(&name), u32::MAX)),
+        MetaRequest::Rename(RenameRequest::new(proof, &name, &name, IfTaken::Replace)),
     ];
     for request in requests {
         assert!(request.encode().len() <= 600, "{request:?}");
-        assert_eq!(RpcRequest::decode(&request.encode()), Ok(request));
+        assert_eq!(MetaRequest::decode(&request.encode()), Ok(request));
     }
     let item = NamedBlob { name, hash: BlobHash([7; 32]), size: u64::MAX };
     assert_eq!(item.encode().len(), 300);
@@ -1119,9 +1119,9 @@ fn names_page_fills_to_limit() {
     let mut page = BlobsPage::default();
     page.more = true;
     while page.push(&item) {}
-    let left = MAX_RESPONSE_LEN - RpcResponse::Blobs(page.clone()).encode().len();
+    let left = MAX_RESPONSE_LEN - MetaResponse::Blobs(page.clone()).encode().len();
     assert!(left < item.len() + 1, "{left} bytes are left");
-    assert!(RpcResponse::decode(&RpcResponse::Blobs(page).encode()).is_ok());
+    assert!(MetaResponse::decode(&MetaResponse::Blobs(page).encode()).is_ok());
 }
 
 #[test]
@@ -1147,12 +1147,12 @@ fn matches_sort_exact_prefix_contains() {
 
 #[test]
 fn error_message_truncates_at_char_boundary() {
-    let RpcResponse::Error(error) = RpcResponse::error(ErrorCode::Busy, "ä".repeat(200)) else {
+    let MetaResponse::Error(error) = MetaResponse::error(ErrorCode::Busy, "ä".repeat(200)) else {
         unreachable!()
     };
     assert_eq!(error.message.len(), MAX_ERROR_LEN);
-    let RpcResponse::Error(error) =
-        RpcResponse::error(ErrorCode::Busy, format!("x{}", "ä".repeat(200)))
+    let MetaResponse::Error(error) =
+        MetaResponse::error(ErrorCode::Busy, format!("x{}", "ä".repeat(200)))
     else {
         unreachable!()
     };
@@ -1263,7 +1263,7 @@ fn page(items: &[&[u8]]) -> PeersPage {
 }
 
 fn page_len(page: &PeersPage) -> usize {
-    RpcResponse::Peers(page.clone()).encode().len()
+    MetaResponse::Peers(page.clone()).encode().len()
 }
 
 fn replace(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {

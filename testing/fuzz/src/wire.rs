@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use id_proto::{
     About, BlobKey, BlobName, DecodeError, DiscoverReport, DiscoverRequest, ErrorCode, Explanation,
-    GossipMessage, IntroducersReport, Leave, NameChange, NamedBlob, NamedFile, PeerAnnouncement,
-    PeerEntry, RangeSummary, RpcRequest, RpcResponse, SecretChange, Signed, SignedAnnouncement,
+    GossipMessage, IntroducersReport, Leave, MetaRequest, MetaResponse, NameChange, NamedBlob,
+    NamedFile, PeerAnnouncement, PeerEntry, RangeSummary, SecretChange, Signed, SignedAnnouncement,
     SignedKeyring, SnapshotItem, StatedPeer, Statement, StatusReport, TagSet, Tags, Unverified,
     UnverifiedAnnouncement, UnverifiedLeave,
     iroh_base::{SecretKey, TransportAddr},
@@ -181,28 +181,28 @@ fn check_announcement(unverified: &UnverifiedAnnouncement) {
 }
 
 pub(crate) fn request(bytes: &[u8]) -> Outcome {
-    let Ok(request) = RpcRequest::decode(bytes) else {
+    let Ok(request) = MetaRequest::decode(bytes) else {
         return Refused;
     };
-    let is_long = matches!(request, RpcRequest::ChangeSecrets(_) | RpcRequest::ChangeRoster(_));
+    let is_long = matches!(request, MetaRequest::ChangeSecrets(_) | MetaRequest::ChangeRoster(_));
     assert!(bytes.len() <= if is_long { MAX_KEYRING_LEN } else { MAX_REQUEST_LEN });
-    is_strict(bytes, RpcRequest::decode);
-    is_fixed_point(&request, RpcRequest::encode, RpcRequest::decode);
+    is_strict(bytes, MetaRequest::decode);
+    is_fixed_point(&request, MetaRequest::encode, MetaRequest::decode);
     match &request {
-        RpcRequest::Discover(request) => handed(request),
-        RpcRequest::ChangeSecrets(request) => {
+        MetaRequest::Discover(request) => handed(request),
+        MetaRequest::ChangeSecrets(request) => {
             if let SecretChange::Exclude(exclusion) = &request.change {
                 let _ = (exclusion.excluded(), exclusion.members());
             }
         }
-        RpcRequest::Sync(request) => request.buckets.iter().for_each(buckets),
-        RpcRequest::Join(request) => _ = roster::record(&request.record),
-        RpcRequest::ChangeRoster(request) => _ = roster::change(&request.change),
-        RpcRequest::Tags(request) => {
+        MetaRequest::Sync(request) => request.buckets.iter().for_each(buckets),
+        MetaRequest::Join(request) => _ = roster::record(&request.record),
+        MetaRequest::ChangeRoster(request) => _ = roster::change(&request.change),
+        MetaRequest::Tags(request) => {
             assert!(request.wait() <= MAX_TAGS_WAIT);
             assert!(request.wanted().unwrap_or_default().len() <= MAX_REQUESTED_SETS);
         }
-        RpcRequest::Reconcile(request) => {
+        MetaRequest::Reconcile(request) => {
             for ranges in request.query().into_iter().flat_map(|it| [it.compare, it.list]) {
                 let bounds =
                     ranges.iter().flat_map(|range| <[_; 2]>::from(range.bounds().into_inner()));
@@ -221,24 +221,24 @@ fn buckets(theirs: &BucketDigests) {
 }
 
 /// The names in a request, as far as they are any.
-fn names(request: &RpcRequest) -> Vec<Option<BlobName>> {
+fn names(request: &MetaRequest) -> Vec<Option<BlobName>> {
     match request {
-        RpcRequest::Put(request) => {
+        MetaRequest::Put(request) => {
             vec![request.name().ok(), request.name_and_mode().ok().map(|(name, _)| name)]
         }
-        RpcRequest::Get(request) => {
+        MetaRequest::Get(request) => {
             match request.without_mode().as_ref().unwrap_or(request).key() {
                 Ok(BlobKey::Name(name)) => vec![Some(name)],
                 _ => Vec::new(),
             }
         }
-        RpcRequest::List(request) => {
+        MetaRequest::List(request) => {
             vec![request.without_modes().as_ref().unwrap_or(request).after().ok().flatten()]
         }
-        RpcRequest::Delete(request) => vec![request.name().ok()],
-        RpcRequest::Rename(request) => vec![request.from().ok(), request.to().ok()],
-        RpcRequest::Copy(request) => vec![request.from().ok(), request.to().ok()],
-        RpcRequest::Find(request) => vec![request.query().ok()],
+        MetaRequest::Delete(request) => vec![request.name().ok()],
+        MetaRequest::Rename(request) => vec![request.from().ok(), request.to().ok()],
+        MetaRequest::Copy(request) => vec![request.from().ok(), request.to().ok()],
+        MetaRequest::Find(request) => vec![request.query().ok()],
         _ => Vec::new(),
     }
 }
@@ -283,25 +283,25 @@ fn handed(request: &DiscoverRequest) {
 }
 
 pub(crate) fn response(bytes: &[u8]) -> Outcome {
-    let Ok(response) = RpcResponse::decode(bytes) else {
+    let Ok(response) = MetaResponse::decode(bytes) else {
         return Refused;
     };
     assert!(bytes.len() <= MAX_RESPONSE_LEN);
-    is_strict(bytes, RpcResponse::decode);
-    is_fixed_point(&response, RpcResponse::encode, RpcResponse::decode);
+    is_strict(bytes, MetaResponse::decode);
+    is_fixed_point(&response, MetaResponse::encode, MetaResponse::decode);
     match response {
-        RpcResponse::Error(error) => {
+        MetaResponse::Error(error) => {
             assert_eq!(error.code().number(), error.code);
             // Of the codes that we know, each has one number.
             let is_named = !matches!(error.code(), ErrorCode::Other(_));
             assert_eq!(is_named, (1..=12).contains(&error.code));
         }
-        RpcResponse::Whoami(whoami) => {
+        MetaResponse::Whoami(whoami) => {
             if let Some(item) = &whoami.about {
                 about(item);
             }
         }
-        RpcResponse::Peers(page) => {
+        MetaResponse::Peers(page) => {
             let mut len = 0;
             for item in page.items().flatten() {
                 len += item.len();
@@ -309,21 +309,21 @@ pub(crate) fn response(bytes: &[u8]) -> Outcome {
             }
             assert!(len <= MAX_RESPONSE_LEN);
         }
-        RpcResponse::Status(report) => {
+        MetaResponse::Status(report) => {
             status_report(&report);
         }
-        RpcResponse::Introducers(report) => {
+        MetaResponse::Introducers(report) => {
             introducers_report(&report);
         }
-        RpcResponse::Explanation(bytes) => {
+        MetaResponse::Explanation(bytes) => {
             explanation(&bytes);
         }
-        RpcResponse::Discovered(report) => {
+        MetaResponse::Discovered(report) => {
             discover_report(&report);
         }
-        RpcResponse::Blobs(page) => page.items().flatten().for_each(named_blob),
-        RpcResponse::Blob(item) => named_blob(&item),
-        RpcResponse::Changed(item) => name_change(&item),
+        MetaResponse::Blobs(page) => page.items().flatten().for_each(named_blob),
+        MetaResponse::Blob(item) => named_blob(&item),
+        MetaResponse::Changed(item) => name_change(&item),
         other => panic!("a response without a check: {other:?}"),
     }
     Understood

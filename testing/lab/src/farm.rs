@@ -15,7 +15,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use id_client::{crypto_provider, transport_config};
 use id_proto::{
-    About, ErrorCode, Network, PeerAnnouncement, PeerEntry, PeersPage, RpcRequest, RpcResponse,
+    About, ErrorCode, MetaRequest, MetaResponse, Network, PeerAnnouncement, PeerEntry, PeersPage,
     SignedAnnouncement, SnapshotItem, SnapshotRequest, Source, StatusReport, WhoamiResponse,
     iroh_base::{SecretKey, TransportAddr},
     version::META_ALPN,
@@ -35,7 +35,7 @@ const N_SILENT_SOCKETS: usize = 16;
 /// measured.
 const INTERVAL_SECS: u32 = 86_400;
 
-type Message = <RpcRequest as irpc::Service>::Message;
+type Message = <MetaRequest as irpc::Service>::Message;
 
 /// What stands in the farm.
 #[derive(Debug, Args)]
@@ -223,9 +223,9 @@ fn announce(key: &SecretKey, at: SocketAddr, when: Duration) -> Result<SignedAnn
 /// What a peer answers with.
 #[derive(Debug)]
 struct Table {
-    about: RpcResponse,
+    about: MetaResponse,
     status: StatusReport,
-    pages: Vec<RpcResponse>,
+    pages: Vec<MetaResponse>,
 }
 
 impl Table {
@@ -249,10 +249,10 @@ impl Table {
             counters: Vec::new(),
         };
         let about = WhoamiResponse { protocol_versions: vec![1, 14], about: Some(about.encode()) };
-        Self { about: RpcResponse::Whoami(about), status, pages: pages(&entries) }
+        Self { about: MetaResponse::Whoami(about), status, pages: pages(&entries) }
     }
 
-    async fn send(&self, to: &mpsc::Sender<RpcResponse>) -> Result<(), SendError> {
+    async fn send(&self, to: &mpsc::Sender<MetaResponse>) -> Result<(), SendError> {
         for page in &self.pages {
             to.send(page.clone()).await?;
         }
@@ -264,19 +264,19 @@ impl Table {
     async fn send_snapshot(
         &self,
         request: &SnapshotRequest,
-        to: &mpsc::Sender<RpcResponse>,
+        to: &mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
         let mut preface = PeersPage::default();
         if request.wants_status {
             let status = SnapshotItem::Status(&self.status.encode()).encode();
             assert!(preface.push(&status), "a status fits into a page");
         }
-        to.send(RpcResponse::Peers(preface)).await?;
+        to.send(MetaResponse::Peers(preface)).await?;
         self.send(to).await
     }
 }
 
-fn pages(entries: &[SignedAnnouncement]) -> Vec<RpcResponse> {
+fn pages(entries: &[SignedAnnouncement]) -> Vec<MetaResponse> {
     let mut pages = Vec::new();
     let mut page = PeersPage::default();
     for (n, announcement) in entries.iter().enumerate() {
@@ -294,7 +294,7 @@ fn pages(entries: &[SignedAnnouncement]) -> Vec<RpcResponse> {
         }
     }
     pages.push(page);
-    pages.into_iter().map(RpcResponse::Peers).collect()
+    pages.into_iter().map(MetaResponse::Peers).collect()
 }
 
 /// Like a node of ours, unless it `is_stock`: only what lasts is given more than a question needs.
@@ -320,8 +320,8 @@ async fn serve(endpoint: Endpoint, table: Arc<Table>, is_stock: bool) {
 
 /// Answers until the caller hangs up.
 async fn answer(connection: &impl IncomingRemoteConnection, table: &Table) {
-    let refusal = || RpcResponse::error(ErrorCode::Unsupported, "a farm doesn't know");
-    while let Ok(Some(message)) = irpc_iroh::read_request::<RpcRequest>(connection).await {
+    let refusal = || MetaResponse::error(ErrorCode::Unsupported, "a farm doesn't know");
+    while let Ok(Some(message)) = irpc_iroh::read_request::<MetaRequest>(connection).await {
         // Whoever doesn't wait for the answer misses it.
         let _ = match message {
             Message::Whoami(request) => request.tx.send(table.about.clone()).await,
@@ -359,7 +359,7 @@ mod tests {
 
     fn named(table: &Table) -> Vec<[u8; 32]> {
         let pages = table.pages.iter().map(|page| match page {
-            RpcResponse::Peers(page) => page,
+            MetaResponse::Peers(page) => page,
             other => panic!("{other:?}"),
         });
         let items: Vec<_> = pages.flat_map(PeersPage::items).map(Result::unwrap).collect();
@@ -417,9 +417,9 @@ mod tests {
         let caller = bind(key("caller", 0), (HERE, 0).into(), false).await.unwrap();
         let connection = caller.connect(addr, META_ALPN).await.unwrap();
         let client =
-            irpc::Client::<RpcRequest>::boxed(irpc_iroh::IrohRemoteConnection::new(connection));
+            irpc::Client::<MetaRequest>::boxed(irpc_iroh::IrohRemoteConnection::new(connection));
         let answer = client.rpc(id_proto::WhoamiRequest { proof: None }).await.unwrap();
-        assert!(matches!(answer, RpcResponse::Whoami(_)), "{answer:?}");
+        assert!(matches!(answer, MetaResponse::Whoami(_)), "{answer:?}");
         caller.close().await;
         serving.abort();
     }

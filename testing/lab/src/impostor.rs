@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use id_client::frame::read_frame;
 use id_proto::{
-    About, ErrorCode, NetworkTag, PeerAnnouncement, PeerRef, RpcRequest, RpcResponse,
+    About, ErrorCode, MetaRequest, MetaResponse, NetworkTag, PeerAnnouncement, PeerRef,
     SignedAnnouncement, WhoamiResponse, limits::MAX_REQUEST_LEN, version::META_ALPN,
 };
 use iroh::{
@@ -51,16 +51,16 @@ impl Impostor {
     }
 }
 
-async fn serve(incoming: Incoming, whoami: RpcResponse) -> Result<()> {
+async fn serve(incoming: Incoming, whoami: MetaResponse) -> Result<()> {
     let connection = incoming.await?;
     if connection.alpn() == iroh_gossip::ALPN && connection.accept_uni().await.is_ok() {
         println!("leaked: {}", connection.remote_id());
     }
     while let Ok((mut send, mut recv)) = connection.accept_bi().await {
         let request = read_frame(&mut recv, MAX_REQUEST_LEN).await?.context("no request")?;
-        let response = match RpcRequest::decode(&request)? {
-            RpcRequest::Whoami(_) => whoami.clone(),
-            _ => RpcResponse::error(ErrorCode::Unsupported, "unknown request"),
+        let response = match MetaRequest::decode(&request)? {
+            MetaRequest::Whoami(_) => whoami.clone(),
+            _ => MetaResponse::error(ErrorCode::Unsupported, "unknown request"),
         };
         send.write_all(&postcard::to_stdvec(&response.encode())?).await?;
     }
@@ -68,7 +68,7 @@ async fn serve(incoming: Incoming, whoami: RpcResponse) -> Result<()> {
     Ok(())
 }
 
-fn whoami(endpoint: &Endpoint, network_tag: NetworkTag) -> Result<RpcResponse> {
+fn whoami(endpoint: &Endpoint, network_tag: NetworkTag) -> Result<MetaResponse> {
     let (now, node_id) = (SystemTime::UNIX_EPOCH.elapsed()?, endpoint.id());
     let agent = "id-node/0.1.0".to_owned();
     let announcement = PeerAnnouncement {
@@ -85,7 +85,7 @@ fn whoami(endpoint: &Endpoint, network_tag: NetworkTag) -> Result<RpcResponse> {
     let announcement = SignedAnnouncement::sign(announcement, endpoint.secret_key())?;
     let about =
         About { node_id, agent, network_tag, features: Vec::new(), table_size: 0, announcement };
-    Ok(RpcResponse::Whoami(WhoamiResponse {
+    Ok(MetaResponse::Whoami(WhoamiResponse {
         protocol_versions: vec![1],
         about: Some(about.encode()),
     }))

@@ -1,6 +1,6 @@
 //! Mutual proof of membership.
 
-use id_proto::{AuthenticateRequest, MembershipProof, PeersPage, RpcRequest};
+use id_proto::{AuthenticateRequest, MembershipProof, MetaRequest, PeersPage};
 use iroh::EndpointAddr;
 
 use super::{Client, response::Pages, with_deadline};
@@ -34,7 +34,7 @@ impl Client {
     /// Returns whether the peer responds with a valid proof.
     async fn exchange_proofs(&self, peer: EndpointAddr) -> Result<bool, AskError> {
         let session = self.connect(peer).await?;
-        let request = RpcRequest::Authenticate(AuthenticateRequest { proof: Some(session.proof) });
+        let request = MetaRequest::Authenticate(AuthenticateRequest { proof: Some(session.proof) });
         let mut pages = Pages::<_, PeersPage>::new(session.send_request(request).await?, 1);
         let page = pages.next().await?.unwrap_or_default();
         let proof = page.items().next().transpose()?;

@@ -4,7 +4,7 @@
 //! travels in the first packet, and the response arrives after one round trip instead of two. 0-RTT
 //! data can be replayed, so only read-only requests are sent this way.
 
-use id_proto::{MembershipProof, RpcRequest, roster::RosterId, version::META_ALPN};
+use id_proto::{MembershipProof, MetaRequest, roster::RosterId, version::META_ALPN};
 use iroh::{
     EndpointAddr,
     endpoint::{ConnectError, ConnectOptions, Connecting, Connection, RecvStream, ZeroRttStatus},
@@ -55,7 +55,7 @@ impl Client {
     pub(super) async fn dial_and_send(
         self,
         peer: EndpointAddr,
-        request: impl Fn(MembershipProof) -> RpcRequest,
+        request: impl Fn(MembershipProof) -> MetaRequest,
     ) -> Result<Sent, AskError> {
         let peer = dialable(&self.endpoint, peer);
         self.send_at(peer, request).await
@@ -66,7 +66,7 @@ impl Client {
     pub(super) async fn dial_directly_and_send(
         &self,
         peer: EndpointAddr,
-        request: impl Fn(MembershipProof) -> RpcRequest,
+        request: impl Fn(MembershipProof) -> MetaRequest,
     ) -> Result<Sent, AskError> {
         let peer = dialable(&self.endpoint, peer);
         with_brief_head_start(&self.endpoint, peer, |peer| self.send_at(peer, &request)).await
@@ -75,7 +75,7 @@ impl Client {
     async fn send_at(
         &self,
         peer: EndpointAddr,
-        request: impl Fn(MembershipProof) -> RpcRequest,
+        request: impl Fn(MembershipProof) -> MetaRequest,
     ) -> Result<Sent, AskError> {
         let (id, proof) = (peer.id, self.network.prove(&self.endpoint.id(), &peer.id));
         let finish = |connecting: Connecting| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use id_proto::{
-    ChangeRosterRequest, ChangeSecretsRequest, JoinRequest, KeyringRequest, PeersPage, RpcRequest,
+    ChangeRosterRequest, ChangeSecretsRequest, JoinRequest, KeyringRequest, MetaRequest, PeersPage,
     SecretChange, SignedKeyring, SyncRequest,
     iroh_base::PublicKey,
     limits::{MAX_KEYRING_LEN, MAX_ROSTER_LEN},
@@ -40,7 +40,7 @@ impl Session {
         version: u64,
     ) -> impl Future<Output = Result<ToldKeyring, AskError>> + Send + 'static + use<> {
         let request = KeyringRequest { proof: Some(self.proof), version };
-        self.clone().request_keyring(RpcRequest::Keyring(request))
+        self.clone().request_keyring(MetaRequest::Keyring(request))
     }
 
     /// Changes the secrets of the peer's network, and returns the new keyring.
@@ -52,7 +52,7 @@ impl Session {
         change: SecretChange,
     ) -> impl Future<Output = Result<ToldKeyring, AskError>> + Send + 'static + use<> {
         let request = ChangeSecretsRequest { proof: Some(self.proof), change };
-        self.clone().request_keyring(RpcRequest::ChangeSecrets(request))
+        self.clone().request_keyring(MetaRequest::ChangeSecrets(request))
     }
 
     /// Requests the roster records and keyrings that the caller lacks. The proofs in `request` are
@@ -61,7 +61,7 @@ impl Session {
         &self,
         request: SyncRequest,
     ) -> impl Future<Output = Result<SyncResponse, AskError>> + Send + 'static + use<> {
-        self.clone().request_sync(RpcRequest::Sync(request), |_| false)
+        self.clone().request_sync(MetaRequest::Sync(request), |_| false)
     }
 
     /// Makes the request of [`Self::sync_roster`], and omits the records that the caller `has`. Their
@@ -71,7 +71,7 @@ impl Session {
         request: SyncRequest,
         has: F,
     ) -> impl Future<Output = Result<SyncResponse, AskError>> + Send + 'static + use<F> {
-        self.clone().request_sync(RpcRequest::Sync(request), has)
+        self.clone().request_sync(MetaRequest::Sync(request), has)
     }
 
     /// Submits the caller's [`Join`](id_proto::roster::RecordAction::Join) record, and returns the
@@ -84,7 +84,7 @@ impl Session {
         record: &SignedRecord,
     ) -> impl Future<Output = Result<SyncResponse, AskError>> + Send + 'static + use<> {
         let request = JoinRequest { proof: None, record: record.bytes().to_vec().into() };
-        self.clone().request_sync(RpcRequest::Join(request), |_| false)
+        self.clone().request_sync(MetaRequest::Join(request), |_| false)
     }
 
     /// Changes the roster of the peer's network.
@@ -96,12 +96,12 @@ impl Session {
         change: &RosterChange,
     ) -> impl Future<Output = Result<SyncResponse, AskError>> + Send + 'static + use<> {
         let request = ChangeRosterRequest { proof: None, change: change.encode().into() };
-        self.clone().request_sync(RpcRequest::ChangeRoster(request), |_| false)
+        self.clone().request_sync(MetaRequest::ChangeRoster(request), |_| false)
     }
 
     async fn request_sync(
         self,
-        request: RpcRequest,
+        request: MetaRequest,
         has: impl Fn(&RecordHash) -> bool,
     ) -> Result<SyncResponse, AskError> {
         let response = self.with_deadline(self.send_request(request)).await?;
@@ -113,7 +113,7 @@ impl Session {
         Ok(reader.finish()?)
     }
 
-    async fn request_keyring(self, request: RpcRequest) -> Result<ToldKeyring, AskError> {
+    async fn request_keyring(self, request: MetaRequest) -> Result<ToldKeyring, AskError> {
         let response = self.with_deadline(self.send_request(request)).await?;
         let mut pages = Pages::<_, PeersPage>::new(response, MAX_PARTS + 1);
         let (mut operators, mut keyring) = (None, Vec::new());

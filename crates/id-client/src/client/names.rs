@@ -3,8 +3,8 @@
 use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use id_proto::{
     BlobHash, BlobKey, BlobName, BlobsPage, CopyRequest, DecodeError, DeleteRequest, FileMode,
-    FindRequest, GetRequest, IfTaken, ListRequest, NameChange, NamedBlob, NamedFile, PutRequest,
-    RenameRequest, RpcRequest,
+    FindRequest, GetRequest, IfTaken, ListRequest, MetaRequest, NameChange, NamedBlob, NamedFile,
+    PutRequest, RenameRequest,
 };
 use iroh::endpoint::RecvStream;
 
@@ -53,7 +53,7 @@ impl Session {
     ) -> impl Future<Output = Result<NamedFile, AskError>> + Send + 'static + use<> {
         let (session, name) = (self.clone(), name.clone());
         async move {
-            let request = RpcRequest::Get(GetRequest::with_mode(Some(session.proof), &name));
+            let request = MetaRequest::Get(GetRequest::with_mode(Some(session.proof), &name));
             let response = async { session.send_request(request).await?.file(&name).await };
             session.with_deadline(response).await
         }
@@ -66,7 +66,7 @@ impl Session {
         max_entries: u32,
     ) -> impl Stream<Item = Result<NamedFile, AskError>> + Send + 'static + use<> {
         let request = ListRequest::with_modes(Some(self.proof), after, max_entries);
-        let files = decoded(self.pages(RpcRequest::List(request), max_entries), NamedFile::decode);
+        let files = decoded(self.pages(MetaRequest::List(request), max_entries), NamedFile::decode);
         ascending(files, after.cloned(), |file| &file.blob.name)
     }
 
@@ -75,7 +75,7 @@ impl Session {
         request: PutRequest,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let hash = request.hash();
-        let change = self.change(RpcRequest::Put(request));
+        let change = self.change(MetaRequest::Put(request));
         async move {
             match change.await? {
                 change if change.hash == hash => Ok(change),
@@ -92,7 +92,7 @@ impl Session {
     ) -> impl Future<Output = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let (session, key) = (self.clone(), key.clone());
         async move {
-            let request = RpcRequest::Get(GetRequest::new(Some(session.proof), &key));
+            let request = MetaRequest::Get(GetRequest::new(Some(session.proof), &key));
             let response = async { session.send_request(request).await?.blob(&key).await };
             session.with_deadline(response).await
         }
@@ -110,7 +110,7 @@ impl Session {
         max_entries: u32,
     ) -> impl Stream<Item = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let request = ListRequest::new(Some(self.proof), after, max_entries);
-        listed(self.pages(RpcRequest::List(request), max_entries), after.cloned())
+        listed(self.pages(MetaRequest::List(request), max_entries), after.cloned())
     }
 
     /// Removes `name`, or fails with [`FailKind::NotFound`]. A blob that loses its last name is
@@ -119,7 +119,7 @@ impl Session {
         &self,
         name: &BlobName,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
-        self.change(RpcRequest::Delete(DeleteRequest::new(Some(self.proof), name)))
+        self.change(MetaRequest::Delete(DeleteRequest::new(Some(self.proof), name)))
     }
 
     /// Renames `from` to `to` atomically. Changes nothing if they are equal. Fails with
@@ -131,7 +131,7 @@ impl Session {
         if_taken: IfTaken,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let request = RenameRequest::new(Some(self.proof), from, to, if_taken);
-        self.change(RpcRequest::Rename(request))
+        self.change(MetaRequest::Rename(request))
     }
 
     /// Adds `to` as another name for the blob of `from`, without copying data. Fails with
@@ -143,7 +143,7 @@ impl Session {
         if_taken: IfTaken,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let request = CopyRequest::new(Some(self.proof), from, to, if_taken);
-        self.change(RpcRequest::Copy(request))
+        self.change(MetaRequest::Copy(request))
     }
 
     /// Searches for at most `max_entries` names that contain `query`, sorted by [`id_proto::Match`]
@@ -154,12 +154,12 @@ impl Session {
         max_entries: u32,
     ) -> impl Stream<Item = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let request = FindRequest::new(Some(self.proof), query, max_entries);
-        decoded(self.pages(RpcRequest::Find(request), max_entries), NamedBlob::decode)
+        decoded(self.pages(MetaRequest::Find(request), max_entries), NamedBlob::decode)
     }
 
     fn change(
         &self,
-        request: RpcRequest,
+        request: MetaRequest,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let session = self.clone();
         async move {
@@ -170,7 +170,7 @@ impl Session {
 
     fn pages(
         &self,
-        request: RpcRequest,
+        request: MetaRequest,
         max_entries: u32,
     ) -> impl Stream<Item = Result<BlobsPage, AskError>> + Send + 'static + use<> {
         let session = self.clone();

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use id_proto::{
-    DecodeError, PathsRequest, PeerPath, PeerRoute, PeersPage, RoutesRequest, RpcRequest,
+    DecodeError, MetaRequest, PathsRequest, PeerPath, PeerRoute, PeersPage, RoutesRequest,
     iroh_base::PublicKey,
 };
 
@@ -20,7 +20,7 @@ impl Session {
     {
         let session = self.clone();
         async move {
-            let request = RpcRequest::Paths(PathsRequest { proof: Some(session.proof) });
+            let request = MetaRequest::Paths(PathsRequest { proof: Some(session.proof) });
             let paths = session.request_items(request, PeerPath::decode).await?;
             Ok(paths.into_iter().map(|it| (it.peer, it.addr)).collect())
         }
@@ -35,13 +35,13 @@ impl Session {
         &self,
         ping: Option<PublicKey>,
     ) -> impl Future<Output = Result<Vec<PeerRoute>, AskError>> + Send + 'static + use<> {
-        let request = RpcRequest::Routes(RoutesRequest::new(Some(self.proof), ping));
+        let request = MetaRequest::Routes(RoutesRequest::new(Some(self.proof), ping));
         self.clone().request_items(request, PeerRoute::decode)
     }
 
     async fn request_items<T>(
         self,
-        request: RpcRequest,
+        request: MetaRequest,
         decode: fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, AskError> {
         let response = self.with_deadline(self.send_request(request)).await?;

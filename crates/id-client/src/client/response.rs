@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use id_proto::{
     About, BlobKey, BlobName, BlobsPage, DecodeError, DiscoverReport, Explanation,
-    IntroducersReport, NameChange, NamedBlob, NamedFile, NetworkTag, PeersPage, RpcResponse,
+    IntroducersReport, MetaResponse, NameChange, NamedBlob, NamedFile, NetworkTag, PeersPage,
     SignedAnnouncement, StatusReport, UnverifiedAnnouncement, WhoamiResponse, iroh_base::PublicKey,
     limits::MAX_RESPONSE_LEN,
 };
@@ -40,26 +40,26 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
 
     /// Reads the next response, or `None` at the end of the stream. An error response becomes
     /// `Err`.
-    async fn next(&mut self) -> Result<Option<RpcResponse>, AskError> {
+    async fn next(&mut self) -> Result<Option<MetaResponse>, AskError> {
         let frame = read_frame(&mut self.recv, MAX_RESPONSE_LEN).await;
         let Some(bytes) = frame.map_err(|error| failure::of_frame(&error, self.stage))? else {
             return Ok(None);
         };
         self.stage = Stage::Receiving;
-        match RpcResponse::decode(&bytes)? {
-            RpcResponse::Error(error) => Err(error.into()),
+        match MetaResponse::decode(&bytes)? {
+            MetaResponse::Error(error) => Err(error.into()),
             response => Ok(Some(response)),
         }
     }
 
-    async fn only(mut self) -> Result<RpcResponse, AskError> {
+    async fn only(mut self) -> Result<MetaResponse, AskError> {
         self.next().await?.ok_or_else(ended_early)
     }
 
     /// Reads the response to `Whoami`, which must describe `remote`.
     pub(crate) async fn whoami(self, remote: PublicKey) -> Result<Whoami, AskError> {
         match self.only().await? {
-            RpcResponse::Whoami(response) => check_whoami(response, remote),
+            MetaResponse::Whoami(response) => check_whoami(response, remote),
             _ => Err(unexpected_response()),
         }
     }
@@ -67,7 +67,7 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
     /// Reads the response to `Status`.
     pub(crate) async fn status(self) -> Result<StatusReport, AskError> {
         match self.only().await? {
-            RpcResponse::Status(report) => Ok(StatusReport::decode(&report)?),
+            MetaResponse::Status(report) => Ok(StatusReport::decode(&report)?),
             _ => Err(unexpected_response()),
         }
     }
@@ -75,7 +75,7 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
     /// Reads the response to `Introducers`.
     pub(crate) async fn introducers(self) -> Result<IntroducersReport, AskError> {
         match self.only().await? {
-            RpcResponse::Introducers(report) => Ok(IntroducersReport::decode(&report)?),
+            MetaResponse::Introducers(report) => Ok(IntroducersReport::decode(&report)?),
             _ => Err(unexpected_response()),
         }
     }
@@ -87,7 +87,7 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
         network_tags: &[NetworkTag],
     ) -> Result<Explanation<SignedAnnouncement>, AskError> {
         match self.only().await? {
-            RpcResponse::Explanation(bytes) => check_explanation(&bytes, node_id, network_tags),
+            MetaResponse::Explanation(bytes) => check_explanation(&bytes, node_id, network_tags),
             _ => Err(unexpected_response()),
         }
     }
@@ -95,7 +95,7 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
     /// Reads the response to a `Discover` with `n_handed` announcements.
     pub(crate) async fn discovered(self, n_handed: u64) -> Result<DiscoverReport, AskError> {
         match self.only().await? {
-            RpcResponse::Discovered(report) => check_discovered(&report, n_handed),
+            MetaResponse::Discovered(report) => check_discovered(&report, n_handed),
             _ => Err(unexpected_response()),
         }
     }
@@ -105,14 +105,14 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
     /// Reads the response to `Get`, which must match `key`.
     pub(crate) async fn blob(self, key: &BlobKey) -> Result<NamedBlob, AskError> {
         match self.only().await? {
-            RpcResponse::Blob(bytes) => check_blob(&bytes, key),
+            MetaResponse::Blob(bytes) => check_blob(&bytes, key),
             _ => Err(unexpected_response()),
         }
     }
 
     /// Reads the response to a `Get` that requests the mode of `name`.
     pub(crate) async fn file(self, name: &BlobName) -> Result<NamedFile, AskError> {
-        let RpcResponse::Blob(bytes) = self.only().await? else {
+        let MetaResponse::Blob(bytes) = self.only().await? else {
             return Err(unexpected_response());
         };
         match NamedFile::decode(&bytes)? {
@@ -124,7 +124,7 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
     /// Reads the response to `Put`, `Delete`, `Rename` or `Copy`.
     pub(crate) async fn change(self) -> Result<NameChange, AskError> {
         match self.only().await? {
-            RpcResponse::Changed(bytes) => Ok(NameChange::decode(&bytes)?),
+            MetaResponse::Changed(bytes) => Ok(NameChange::decode(&bytes)?),
             _ => Err(unexpected_response()),
         }
     }
@@ -133,7 +133,7 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
 /// A page of peers or of names.
 pub(crate) trait Page: Default + Sized {
     /// Returns the page if the response is of this type.
-    fn of(response: RpcResponse) -> Option<Self>;
+    fn of(response: MetaResponse) -> Option<Self>;
     fn more(&self) -> bool;
     fn items(&self) -> impl Iterator<Item = Result<&[u8], DecodeError>>;
     fn push(&mut self, item: &[u8]) -> bool;
@@ -142,9 +142,9 @@ pub(crate) trait Page: Default + Sized {
 macro_rules! page {
     ($page:ident, $variant:ident) => {
         impl Page for $page {
-            fn of(response: RpcResponse) -> Option<Self> {
+            fn of(response: MetaResponse) -> Option<Self> {
                 match response {
-                    RpcResponse::$variant(page) => Some(page),
+                    MetaResponse::$variant(page) => Some(page),
                     _ => None,
                 }
             }

@@ -8,8 +8,8 @@ use futures::{
 };
 use id_proto::{
     BeaconRequest, DiscoverReport, DiscoverRequest, ExplainRequest, Explanation, IntroducersReport,
-    IntroducersRequest, ListPeersRequest, MembershipProof, Network, NetworkTag, PeersPage,
-    RangeQuery, ReconcileRequest, RpcRequest, SignedAnnouncement, StatusReport, StatusRequest,
+    IntroducersRequest, ListPeersRequest, MembershipProof, MetaRequest, Network, NetworkTag,
+    PeersPage, RangeQuery, ReconcileRequest, SignedAnnouncement, StatusReport, StatusRequest,
     WhoamiRequest,
     iroh_base::{PublicKey, TransportAddr},
 };
@@ -92,7 +92,7 @@ impl Session {
     ) -> impl Future<Output = Result<Whoami, AskError>> + Send + 'static + use<> {
         let (session, proof) = (self.clone(), Some(self.proof));
         async move {
-            let request = RpcRequest::Whoami(WhoamiRequest { proof });
+            let request = MetaRequest::Whoami(WhoamiRequest { proof });
             let response =
                 async { session.send_request(request).await?.whoami(session.remote_id()).await };
             session.with_deadline(response).await
@@ -105,7 +105,7 @@ impl Session {
     ) -> impl Future<Output = Result<StatusReport, AskError>> + Send + 'static + use<> {
         let (session, proof) = (self.clone(), Some(self.proof));
         async move {
-            let request = RpcRequest::Status(StatusRequest { proof });
+            let request = MetaRequest::Status(StatusRequest { proof });
             let response = async { session.send_request(request).await?.status().await };
             session.with_deadline(response).await
         }
@@ -117,7 +117,7 @@ impl Session {
     ) -> impl Future<Output = Result<IntroducersReport, AskError>> + Send + 'static + use<> {
         let (session, proof) = (self.clone(), Some(self.proof));
         async move {
-            let request = RpcRequest::Introducers(IntroducersRequest { proof });
+            let request = MetaRequest::Introducers(IntroducersRequest { proof });
             let response = async { session.send_request(request).await?.introducers().await };
             session.with_deadline(response).await
         }
@@ -136,7 +136,7 @@ impl Session {
         async move {
             let request = ExplainRequest::new(Some(session.proof), &node_id);
             let response = async {
-                let response = session.send_request(RpcRequest::Explain(request)).await?;
+                let response = session.send_request(MetaRequest::Explain(request)).await?;
                 response.explanation(node_id, &session.network_tags).await
             };
             session.with_deadline(response).await
@@ -148,7 +148,7 @@ impl Session {
     pub async fn beacon(&self, beacon: &SignedAnnouncement) -> Result<(), AskError> {
         let request =
             BeaconRequest { proof: Some(self.proof), beacon: beacon.bytes().to_vec().into() };
-        self.request_pages(RpcRequest::Beacon(request), 0).try_collect::<Vec<_>>().await.map(drop)
+        self.request_pages(MetaRequest::Beacon(request), 0).try_collect::<Vec<_>>().await.map(drop)
     }
 
     /// Requests at most `max_entries` of the peer's table, as unverified pages.
@@ -174,12 +174,12 @@ impl Session {
         max_items: u32,
     ) -> impl Stream<Item = Result<PeersPage, AskError>> + Send + 'static + use<> {
         let request = ReconcileRequest::new(Some(self.proof), query);
-        self.request_pages(RpcRequest::Reconcile(request), max_items)
+        self.request_pages(MetaRequest::Reconcile(request), max_items)
     }
 
     pub(super) fn request_pages(
         &self,
-        request: RpcRequest,
+        request: MetaRequest,
         max_entries: u32,
     ) -> impl Stream<Item = Result<PeersPage, AskError>> + Send + 'static + use<> {
         let session = self.clone();
@@ -229,7 +229,7 @@ impl Session {
     async fn submit(self, request: DiscoverRequest) -> Result<DiscoverReport, AskError> {
         let n_submitted = request.items().count() as u64;
         let submit = || {
-            let request = RpcRequest::Discover(request.clone());
+            let request = MetaRequest::Discover(request.clone());
             self.with_deadline(async {
                 self.send_request(request).await?.discovered(n_submitted).await
             })
@@ -257,7 +257,7 @@ impl Session {
 
     pub(super) async fn send_request(
         &self,
-        request: RpcRequest,
+        request: MetaRequest,
     ) -> Result<ResponseReader<RecvStream>, AskError> {
         send_over(IrpcConnection(self.open.0.clone()), request).await
     }
@@ -273,9 +273,9 @@ impl Session {
 /// Sends a request through irpc, and returns the reader for its response.
 pub(super) async fn send_over(
     connection: impl RemoteConnection,
-    request: RpcRequest,
+    request: MetaRequest,
 ) -> Result<ResponseReader<RecvStream>, AskError> {
-    let client = irpc::Client::<RpcRequest>::boxed(connection);
+    let client = irpc::Client::<MetaRequest>::boxed(connection);
     let request_stream = client.request().await.map_err(|e| failure::of_request(&e))?;
     let Request::Remote(sender) = request_stream else {
         unreachable!("the client was made of a connection")
@@ -286,8 +286,8 @@ pub(super) async fn send_over(
     Ok(ResponseReader::new(recv))
 }
 
-pub(super) fn list_request(proof: MembershipProof, max_entries: u32) -> RpcRequest {
-    RpcRequest::ListPeers(ListPeersRequest { proof: Some(proof), max_entries })
+pub(super) fn list_request(proof: MembershipProof, max_entries: u32) -> MetaRequest {
+    MetaRequest::ListPeers(ListPeersRequest { proof: Some(proof), max_entries })
 }
 
 /// Omits the proof of membership.

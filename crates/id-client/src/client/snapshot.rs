@@ -10,7 +10,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use id_proto::{
-    DecodeError, MembershipProof, PeersPage, RpcRequest, SignedAnnouncement, SnapshotItem,
+    DecodeError, MembershipProof, MetaRequest, PeersPage, SignedAnnouncement, SnapshotItem,
     SnapshotRequest, StatedPeer, StatusReport,
 };
 use iroh::{EndpointAddr, endpoint::RecvStream};
@@ -123,7 +123,7 @@ impl Client {
             request.wants_status = wanted.scope != Scope::Entries;
             request.max_states = if wanted.scope == Scope::States { MAX_STATES } else { 0 };
             request.held = wanted.baseline.as_deref().map(Baseline::describe);
-            RpcRequest::Snapshot(request)
+            MetaRequest::Snapshot(request)
         };
         let Some(session) = &wanted.session else {
             return self.dial_directly_and_send(peer, request).await;

@@ -1,7 +1,7 @@
 //! Requests about suspected and departed peers.
 
 use id_proto::{
-    ForgetRequest, NetworkTag, PeersPage, RpcRequest, SignedAnnouncement, StatedPeer,
+    ForgetRequest, MetaRequest, NetworkTag, PeersPage, SignedAnnouncement, StatedPeer,
     StatesRequest, UnverifiedAnnouncement, iroh_base::PublicKey,
 };
 
@@ -37,7 +37,7 @@ impl Session {
     + 'static
     + use<> {
         let request = StatesRequest { proof: Some(self.proof), max_entries: MAX_STATES };
-        self.clone().request_states(RpcRequest::States(request), MAX_STATES)
+        self.clone().request_states(MetaRequest::States(request), MAX_STATES)
     }
 
     /// Makes the remote node forget the departed peer `node_id` and stop reconnecting to it.
@@ -49,13 +49,13 @@ impl Session {
         node_id: PublicKey,
     ) -> impl Future<Output = Result<bool, AskError>> + Send + 'static + use<> {
         let request = ForgetRequest::new(Some(self.proof), &node_id);
-        let forgotten = self.clone().request_states(RpcRequest::Forget(request), 1);
+        let forgotten = self.clone().request_states(MetaRequest::Forget(request), 1);
         async move { Ok(!forgotten.await?.is_empty()) }
     }
 
     async fn request_states(
         self,
-        request: RpcRequest,
+        request: MetaRequest,
         max: u32,
     ) -> Result<Vec<StatedPeer<SignedAnnouncement>>, AskError> {
         let response = self.with_deadline(self.send_request(request)).await?;

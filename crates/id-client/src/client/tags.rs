@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::{Stream, TryFutureExt, TryStreamExt};
 use id_proto::{
-    MembershipProof, PeersPage, RpcRequest, SignedAnnouncement, TagDigest, TagSet, TagsRequest,
+    MembershipProof, MetaRequest, PeersPage, SignedAnnouncement, TagDigest, TagSet, TagsRequest,
     iroh_base::PublicKey, limits::MAX_REQUESTED_SETS,
 };
 use iroh::{EndpointAddr, endpoint::RecvStream};
@@ -136,8 +136,8 @@ fn request(
     proof: MembershipProof,
     wanted: &[(PublicKey, TagDigest)],
     wait: Duration,
-) -> RpcRequest {
-    RpcRequest::Tags(TagsRequest::new(Some(proof), wanted, wait))
+) -> MetaRequest {
+    MetaRequest::Tags(TagsRequest::new(Some(proof), wanted, wait))
 }
 
 fn log_failure(error: AskError) {

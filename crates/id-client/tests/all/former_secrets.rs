@@ -7,8 +7,8 @@ use id_client::{
     Client, FailKind, MAX_ENTRIES, Reply, Transport,
     frame::read_frame,
     id_proto::{
-        ErrorCode, ListAllPeersRequest, ListPeersRequest, Network, PeersPage, RpcRequest,
-        RpcResponse, Source, limits::MAX_REQUEST_LEN, version::META_ALPN,
+        ErrorCode, ListAllPeersRequest, ListPeersRequest, MetaRequest, MetaResponse, Network,
+        PeersPage, Source, limits::MAX_REQUEST_LEN, version::META_ALPN,
     },
     iroh::Endpoint,
 };
@@ -25,7 +25,7 @@ fn informed() -> Network {
 }
 
 /// Returns a page with one peer under each of `secrets`.
-async fn page(secrets: &[&str], more: bool) -> RpcResponse {
+async fn page(secrets: &[&str], more: bool) -> MetaResponse {
     let mut page = PeersPage::default();
     for secret in secrets {
         let peer = Server::honest(network(secret)).await;
@@ -33,22 +33,22 @@ async fn page(secrets: &[&str], more: bool) -> RpcResponse {
         peer.close().await;
     }
     page.more = more;
-    RpcResponse::Peers(page)
+    MetaResponse::Peers(page)
 }
 
 /// The requests of each connection.
-type Log = Arc<Mutex<Vec<Vec<RpcRequest>>>>;
+type Log = Arc<Mutex<Vec<Vec<MetaRequest>>>>;
 
 /// Responds to `ListAllPeers` with `all`, and to other requests with `plain`.
-async fn serve(endpoint: Endpoint, all: Vec<RpcResponse>, plain: RpcResponse, log: Log) {
+async fn serve(endpoint: Endpoint, all: Vec<MetaResponse>, plain: MetaResponse, log: Log) {
     while let Some(incoming) = endpoint.accept().await {
         let connection = incoming.await.unwrap();
         log.lock().unwrap().push(Vec::new());
         while let Ok((mut send, mut recv)) = connection.accept_bi().await {
             let bytes = read_frame(&mut recv, MAX_REQUEST_LEN).await.unwrap().unwrap();
-            let request = RpcRequest::decode(&bytes).unwrap();
+            let request = MetaRequest::decode(&bytes).unwrap();
             let responses = match request {
-                RpcRequest::ListAllPeers(_) => &all[..],
+                MetaRequest::ListAllPeers(_) => &all[..],
                 _ => std::slice::from_ref(&plain),
             };
             log.lock().unwrap().last_mut().unwrap().push(request);
@@ -69,7 +69,7 @@ enum Request {
 /// `requests` on one connection, and yield `n_entries` and then `error`.
 async fn check(
     client_network: Network,
-    all: Vec<RpcResponse>,
+    all: Vec<MetaResponse>,
     requests: &[Request],
     (n_entries, error): (usize, Option<FailKind>),
 ) {
@@ -96,9 +96,9 @@ async fn check(
     let expected = requests.iter().map(|request| match *request {
         Request::All(secret) => {
             let former = [network("old").tag()];
-            RpcRequest::ListAllPeers(ListAllPeersRequest::new(proof(secret), MAX_ENTRIES, former))
+            MetaRequest::ListAllPeers(ListAllPeersRequest::new(proof(secret), MAX_ENTRIES, former))
         }
-        Request::Plain(secret) => RpcRequest::ListPeers(ListPeersRequest {
+        Request::Plain(secret) => MetaRequest::ListPeers(ListPeersRequest {
             proof: proof(secret),
             max_entries: MAX_ENTRIES,
         }),
@@ -121,9 +121,9 @@ async fn client_without_former_tags_sends_list_peers() {
 
 #[tokio::test]
 async fn errors_end_the_listing() {
-    let all = vec![RpcResponse::error(ErrorCode::Busy, "later")];
+    let all = vec![MetaResponse::error(ErrorCode::Busy, "later")];
     check(informed(), all, &[Request::All("new")], (0, Some(FailKind::Busy))).await;
-    let all = vec![page(&["new"], true).await, RpcResponse::error(ErrorCode::Unsupported, "no")];
+    let all = vec![page(&["new"], true).await, MetaResponse::error(ErrorCode::Unsupported, "no")];
     check(informed(), all, &[Request::All("new")], (1, Some(FailKind::Unsupported))).await;
 }
 

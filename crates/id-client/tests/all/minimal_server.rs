@@ -4,7 +4,7 @@ use id_client::{
     Depth, Limits, PeerStatus, Target,
     frame::read_frame,
     id_proto::{
-        ErrorCode, Network, PeersPage, RpcRequest, RpcResponse, Source, limits::MAX_REQUEST_LEN,
+        ErrorCode, MetaRequest, MetaResponse, Network, PeersPage, Source, limits::MAX_REQUEST_LEN,
         version::META_ALPN,
     },
     iroh::{Endpoint, endpoint::Connection},
@@ -25,9 +25,9 @@ async fn accept(endpoint: Endpoint, page: PeersPage) {
 async fn serve(connection: Connection, page: PeersPage) {
     while let Ok((mut send, mut recv)) = connection.accept_bi().await {
         let request = read_frame(&mut recv, MAX_REQUEST_LEN).await.unwrap().unwrap();
-        let response = match RpcRequest::decode(&request) {
-            Ok(RpcRequest::ListPeers(_)) => RpcResponse::Peers(page.clone()),
-            _ => RpcResponse::error(ErrorCode::Unsupported, "unknown request"),
+        let response = match MetaRequest::decode(&request) {
+            Ok(MetaRequest::ListPeers(_)) => MetaResponse::Peers(page.clone()),
+            _ => MetaResponse::error(ErrorCode::Unsupported, "unknown request"),
         };
         send.write_all(&frame(response.encode())).await.unwrap();
     }

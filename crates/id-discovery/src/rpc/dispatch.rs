@@ -8,7 +8,7 @@ use std::{io, mem, net::IpAddr, sync::Arc, time::Duration};
 
 use id_client::frame::{FrameError, read_frame};
 use id_proto::{
-    DecodeError, ErrorCode, PeersPage, RpcRequest, RpcResponse,
+    DecodeError, ErrorCode, MetaRequest, MetaResponse, PeersPage,
     iroh_base::PublicKey,
     limits::{MAX_KEYRING_LEN, MAX_REQUEST_LEN},
 };
@@ -35,7 +35,7 @@ pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request with its response channel.
-pub(super) type Message = <RpcRequest as irpc::Service>::Message;
+pub(super) type Message = <MetaRequest as irpc::Service>::Message;
 
 /// Serves the request on one stream.
 ///
@@ -77,40 +77,40 @@ pub(super) async fn respond(
 pub(super) async fn read_request(
     recv: &mut RecvStream,
     max_len: usize,
-) -> Result<RpcRequest, RpcResponse> {
+) -> Result<MetaRequest, MetaResponse> {
     let bytes = match timeout(REQUEST_TIMEOUT, read_frame(recv, max_len)).await {
         Ok(Ok(Some(bytes))) => bytes,
         Ok(Ok(None)) => return Err(malformed("the stream has no request")),
         Ok(Err(error @ FrameError::TooLarge { .. })) => {
-            return Err(RpcResponse::error(ErrorCode::TooLarge, error));
+            return Err(MetaResponse::error(ErrorCode::TooLarge, error));
         }
         Ok(Err(error)) => return Err(malformed(error)),
         Err(_) => return Err(malformed("timed out reading the request")),
     };
-    RpcRequest::decode(&bytes).map_err(|error| match error {
+    MetaRequest::decode(&bytes).map_err(|error| match error {
         DecodeError::UnknownVersion { number } => {
-            RpcResponse::error(ErrorCode::Unsupported, format_args!("unknown request {number}"))
+            MetaResponse::error(ErrorCode::Unsupported, format_args!("unknown request {number}"))
         }
         error => malformed(error),
     })
 }
 
 /// Returns whether a request may be served from 0-RTT data.
-fn is_replay_safe(request: &RpcRequest) -> bool {
+fn is_replay_safe(request: &MetaRequest) -> bool {
     matches!(
         request,
-        RpcRequest::Whoami(_)
-            | RpcRequest::ListPeers(_)
-            | RpcRequest::ListAllPeers(_)
-            | RpcRequest::Snapshot(_)
-            | RpcRequest::Status(_)
-            | RpcRequest::Introducers(_)
-            | RpcRequest::Explain(_)
-            | RpcRequest::States(_)
-            | RpcRequest::Keyring(_)
-            | RpcRequest::Authenticate(_)
-            | RpcRequest::Tags(_)
-            | RpcRequest::Reconcile(_)
+        MetaRequest::Whoami(_)
+            | MetaRequest::ListPeers(_)
+            | MetaRequest::ListAllPeers(_)
+            | MetaRequest::Snapshot(_)
+            | MetaRequest::Status(_)
+            | MetaRequest::Introducers(_)
+            | MetaRequest::Explain(_)
+            | MetaRequest::States(_)
+            | MetaRequest::Keyring(_)
+            | MetaRequest::Authenticate(_)
+            | MetaRequest::Tags(_)
+            | MetaRequest::Reconcile(_)
     )
 }
 
@@ -118,7 +118,7 @@ async fn dispatch(
     (caller, ip): (PublicKey, Option<IpAddr>),
     networks: &Networks,
     callers: &Callers,
-    request: RpcRequest,
+    request: MetaRequest,
     (send, recv): Stream,
 ) -> Result<(), SendError> {
     let proof = request.proof().copied();
@@ -186,13 +186,13 @@ async fn dispatch(
 
 /// Sends `items` in as few pages as possible, or else the error response.
 pub(super) async fn send_items(
-    pages: &mpsc::Sender<RpcResponse>,
-    items: Result<impl IntoIterator<Item = Vec<u8>>, RpcResponse>,
+    pages: &mpsc::Sender<MetaResponse>,
+    items: Result<impl IntoIterator<Item = Vec<u8>>, MetaResponse>,
 ) -> Result<(), SendError> {
     match items {
         Ok(items) => {
             let last = send_full_pages(pages, items).await?;
-            send_page(pages, RpcResponse::Peers(last)).await
+            send_page(pages, MetaResponse::Peers(last)).await
         }
         Err(error) => pages.send(error).await,
     }
@@ -200,7 +200,7 @@ pub(super) async fn send_items(
 
 /// Sends `items` as a part of a response that continues.
 pub(super) async fn send_partial(
-    pages: &mpsc::Sender<RpcResponse>,
+    pages: &mpsc::Sender<MetaResponse>,
     items: impl IntoIterator<Item = Vec<u8>>,
 ) -> Result<(), SendError> {
     let mut page = send_full_pages(pages, items).await?;
@@ -209,19 +209,19 @@ pub(super) async fn send_partial(
         return Ok(());
     }
     page.more = true;
-    send_page(pages, RpcResponse::Peers(page)).await
+    send_page(pages, MetaResponse::Peers(page)).await
 }
 
 /// Sends the pages that `items` fill, and returns the last one unsent.
 async fn send_full_pages(
-    pages: &mpsc::Sender<RpcResponse>,
+    pages: &mpsc::Sender<MetaResponse>,
     items: impl IntoIterator<Item = Vec<u8>>,
 ) -> Result<PeersPage, SendError> {
     let mut page = PeersPage::default();
     for item in items {
         if !page.push(&item) {
             page.more = true;
-            send_page(pages, RpcResponse::Peers(mem::take(&mut page))).await?;
+            send_page(pages, MetaResponse::Peers(mem::take(&mut page))).await?;
             let fits = page.push(&item);
             debug_assert!(fits, "an empty page has room for any item");
         }
@@ -230,13 +230,13 @@ async fn send_full_pages(
 }
 
 pub(super) async fn send_page(
-    pages: &mpsc::Sender<RpcResponse>,
-    page: RpcResponse,
+    pages: &mpsc::Sender<MetaResponse>,
+    page: MetaResponse,
 ) -> Result<(), SendError> {
     let sent = timeout(PAGE_TIMEOUT, pages.send(page)).await;
     sent.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
 }
 
-pub(super) fn malformed(reason: impl std::fmt::Display) -> RpcResponse {
-    RpcResponse::error(ErrorCode::Malformed, reason)
+pub(super) fn malformed(reason: impl std::fmt::Display) -> MetaResponse {
+    MetaResponse::error(ErrorCode::Malformed, reason)
 }

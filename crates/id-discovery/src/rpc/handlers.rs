@@ -8,7 +8,7 @@ use std::{
 use id_client::Client;
 use id_proto::{
     About, BeaconRequest, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest,
-    MembershipProof, Network, NetworkTag, PeersPage, ReconcileRequest, RpcResponse, StatesRequest,
+    MembershipProof, MetaResponse, Network, NetworkTag, PeersPage, ReconcileRequest, StatesRequest,
     StatusReport, WhoamiResponse, iroh_base::PublicKey, version::ProtocolVersion,
 };
 use irpc::channel::{SendError, mpsc};
@@ -103,7 +103,7 @@ impl Responder {
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
-    ) -> Result<Arc<View>, RpcResponse> {
+    ) -> Result<Arc<View>, MetaResponse> {
         self.filtered_view_for(caller, proof, |_| true)
     }
 
@@ -114,13 +114,13 @@ impl Responder {
         caller: PublicKey,
         proof: Option<MembershipProof>,
         accepts: impl Fn(NetworkTag) -> bool,
-    ) -> Result<Arc<View>, RpcResponse> {
+    ) -> Result<Arc<View>, MetaResponse> {
         let view = self.admits(caller, proof).then(|| self.view.borrow().clone());
         view.and_then(|it| it.under(self.network.tag(), accepts)).ok_or_else(not_a_member)
     }
 
     /// Handles `Whoami`. Non-members receive only the protocol versions.
-    pub(super) fn whoami(&self, caller: PublicKey, proof: Option<MembershipProof>) -> RpcResponse {
+    pub(super) fn whoami(&self, caller: PublicKey, proof: Option<MembershipProof>) -> MetaResponse {
         let about = self.view_for(caller, proof).ok().map(|view| {
             let about = About {
                 node_id: self.me,
@@ -133,7 +133,7 @@ impl Responder {
             about.encode()
         });
         let versions = ProtocolVersion::ALL.iter().map(|version| version.number());
-        RpcResponse::Whoami(WhoamiResponse { protocol_versions: versions.collect(), about })
+        MetaResponse::Whoami(WhoamiResponse { protocol_versions: versions.collect(), about })
     }
 
     /// Returns this node's proof of membership if the caller's is valid.
@@ -141,21 +141,21 @@ impl Responder {
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
-    ) -> RpcResponse {
+    ) -> MetaResponse {
         if !self.admits(caller, proof) {
             return not_a_member();
         }
         let mut page = PeersPage::default();
         let fits = page.push(&self.network.prove(&self.me, &caller));
         debug_assert!(fits, "an empty page has room for a proof");
-        RpcResponse::Peers(page)
+        MetaResponse::Peers(page)
     }
 
-    pub(super) fn status(&self, caller: PublicKey, proof: Option<MembershipProof>) -> RpcResponse {
+    pub(super) fn status(&self, caller: PublicKey, proof: Option<MembershipProof>) -> MetaResponse {
         match self.view_for(caller, proof) {
             Ok(view) => {
                 let whole = self.view.borrow().clone();
-                RpcResponse::Status(self.status_report(caller, &view, &whole).encode())
+                MetaResponse::Status(self.status_report(caller, &view, &whole).encode())
             }
             Err(refusal) => refusal,
         }
@@ -277,12 +277,12 @@ impl Responder {
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
-    ) -> RpcResponse {
+    ) -> MetaResponse {
         let view = match self.view_for(caller, proof) {
             Ok(view) => view,
             Err(refusal) => return refusal,
         };
-        RpcResponse::Introducers(view.introducers_report(self.clock.now().mono).encode())
+        MetaResponse::Introducers(view.introducers_report(self.clock.now().mono).encode())
     }
 
     /// Handles `Explain`. The request may scan the whole table, so it is charged to the rate limit
@@ -292,7 +292,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         request: &ExplainRequest,
-    ) -> RpcResponse {
+    ) -> MetaResponse {
         let view = match self.view_for(caller, request.proof) {
             Ok(view) => view,
             Err(refusal) => return refusal,
@@ -304,7 +304,7 @@ impl Responder {
             Ok(peer) => peer,
             Err(error) => return malformed(error),
         };
-        RpcResponse::Explanation(view.explain(&peer, self.clock.now().mono).encode())
+        MetaResponse::Explanation(view.explain(&peer, self.clock.now().mono).encode())
     }
 
     /// Handles `Beacon`, which the core may broadcast.
@@ -313,7 +313,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         request: BeaconRequest,
-    ) -> RpcResponse {
+    ) -> MetaResponse {
         if !self.admits(caller, request.proof) {
             return not_a_member();
         }
@@ -321,7 +321,7 @@ impl Responder {
             return self.too_many_listings();
         }
         self.operator_queue.offer_beacon(self.network.tag(), request.beacon.into_vec(), caller);
-        RpcResponse::Peers(PeersPage::default())
+        MetaResponse::Peers(PeersPage::default())
     }
 
     /// Handles `Discover`, which imports announcements. Only an operator may call it.
@@ -330,7 +330,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         request: DiscoverRequest,
-    ) -> RpcResponse {
+    ) -> MetaResponse {
         if !self.admits(caller, request.proof) {
             return not_a_member();
         }
@@ -339,10 +339,10 @@ impl Responder {
         }
         if !callers.charge_import(caller, Instant::now()) {
             self.busy.count(Busy::OperatorQueue);
-            return RpcResponse::error(ErrorCode::Busy, "rate limit exceeded: retry in a second");
+            return MetaResponse::error(ErrorCode::Busy, "rate limit exceeded: retry in a second");
         }
         match self.operator_queue.submit(caller, request).await {
-            Some(report) => RpcResponse::Discovered(report.encode()),
+            Some(report) => MetaResponse::Discovered(report.encode()),
             None => shutting_down(),
         }
     }
@@ -354,7 +354,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         request: &ReconcileRequest,
-        pages: &mpsc::Sender<RpcResponse>,
+        pages: &mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
         let view = match self.filtered_view_for(caller, request.proof, |_| false) {
             Ok(view) => view,
@@ -363,7 +363,7 @@ impl Responder {
         if !callers.charge_reconcile(caller, Instant::now()) {
             self.busy.count(Busy::Listing);
             let why = "rate limit exceeded: at most five `Reconcile` requests a second";
-            return pages.send(RpcResponse::error(ErrorCode::Busy, why)).await;
+            return pages.send(MetaResponse::error(ErrorCode::Busy, why)).await;
         }
         let query = match request.query() {
             Ok(query) => query,
@@ -382,7 +382,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         request: &StatesRequest,
-    ) -> Result<Vec<Vec<u8>>, RpcResponse> {
+    ) -> Result<Vec<Vec<u8>>, MetaResponse> {
         let view = self.view_for(caller, request.proof)?;
         if !self.charge_list(caller, callers) {
             return Err(self.too_many_listings());
@@ -396,7 +396,7 @@ impl Responder {
         &self,
         caller: PublicKey,
         request: &ForgetRequest,
-    ) -> Result<Option<Vec<u8>>, RpcResponse> {
+    ) -> Result<Option<Vec<u8>>, MetaResponse> {
         let view = self.view_for(caller, request.proof)?;
         if !self.access.is_operator(&caller) {
             return Err(not_an_operator("forget"));
@@ -415,10 +415,10 @@ impl Responder {
         self.access.list().is_owner(&caller) || callers.charge_list(caller, Instant::now())
     }
 
-    pub(super) fn too_many_listings(&self) -> RpcResponse {
+    pub(super) fn too_many_listings(&self) -> MetaResponse {
         self.busy.count(Busy::Listing);
         let why = "rate limit exceeded: at most one listing or explanation a second";
-        RpcResponse::error(ErrorCode::Busy, why)
+        MetaResponse::error(ErrorCode::Busy, why)
     }
 }
 
@@ -430,19 +430,19 @@ fn named<'a, K: Named>(
     counts.all().map(move |(what, n)| (format!("{prefix}_{what}"), n))
 }
 
-fn not_an_operator(action: &str) -> RpcResponse {
-    RpcResponse::error(
+fn not_an_operator(action: &str) -> MetaResponse {
+    MetaResponse::error(
         ErrorCode::NotOperator,
         format_args!("only the node's administrators may {action} peers"),
     )
 }
 
-fn shutting_down() -> RpcResponse {
-    RpcResponse::error(ErrorCode::Internal, "the node is shutting down")
+fn shutting_down() -> MetaResponse {
+    MetaResponse::error(ErrorCode::Internal, "the node is shutting down")
 }
 
-pub(super) fn no_blobs() -> RpcResponse {
-    RpcResponse::error(ErrorCode::Unsupported, "this node has no blob store")
+pub(super) fn no_blobs() -> MetaResponse {
+    MetaResponse::error(ErrorCode::Unsupported, "this node has no blob store")
 }
 
 /// Returns the status line about bootstrap peers that are in another network.
@@ -452,6 +452,6 @@ fn foreign_bootstrap_peers(view: &View) -> Option<String> {
     Some(format!("not that of the --bootstrap peers {ids}: their topic or secret is another one"))
 }
 
-pub(super) fn not_a_member() -> RpcResponse {
-    RpcResponse::error(ErrorCode::NotMember, "this network is private")
+pub(super) fn not_a_member() -> MetaResponse {
+    MetaResponse::error(ErrorCode::NotMember, "this network is private")
 }

@@ -3,8 +3,8 @@
 use std::{iter, time::Instant};
 
 use id_proto::{
-    ChangeRosterRequest, ChangeSecretsRequest, ErrorCode, JoinRequest, KeyringRequest, RpcResponse,
-    SignedKeyring, SyncRequest,
+    ChangeRosterRequest, ChangeSecretsRequest, ErrorCode, JoinRequest, KeyringRequest,
+    MetaResponse, SignedKeyring, SyncRequest,
     iroh_base::PublicKey,
     limits::MAX_RESPONSE_LEN,
     roster::{RosterChange, SyncResponse},
@@ -28,7 +28,7 @@ const MAX_PART: usize = MAX_RESPONSE_LEN - 64;
 /// Number of records above which a response counts as a listing. Origin: they fill about a page.
 const MAX_CHEAP_RECORDS: usize = 256;
 
-type Pages = mpsc::Sender<RpcResponse>;
+type Pages = mpsc::Sender<MetaResponse>;
 
 /// The caller of a request, and the state that serves it.
 pub(super) struct KeyringCall<'a> {
@@ -133,10 +133,10 @@ impl KeyringCall<'_> {
         &self,
         secrets: &SecretsHandle,
         change: Change,
-    ) -> Result<(), RpcResponse> {
+    ) -> Result<(), MetaResponse> {
         if !self.is_owner() {
             let why = "changing secrets requires read access to the node's data directory";
-            return Err(RpcResponse::error(ErrorCode::NotOperator, why));
+            return Err(MetaResponse::error(ErrorCode::NotOperator, why));
         }
         secrets.change(change).await.map_err(refused)
     }
@@ -145,20 +145,23 @@ impl KeyringCall<'_> {
         self.networks.access().list().is_owner(&self.caller)
     }
 
-    fn secrets(&self, is_for: impl Fn(&Secrets) -> bool) -> Result<SecretsHandle, RpcResponse> {
+    fn secrets(&self, is_for: impl Fn(&Secrets) -> bool) -> Result<SecretsHandle, MetaResponse> {
         let why = "this node is not a member of any network";
         self.networks
             .secrets_for(is_for)
-            .ok_or_else(|| RpcResponse::error(ErrorCode::Unsupported, why))
+            .ok_or_else(|| MetaResponse::error(ErrorCode::Unsupported, why))
     }
 }
 
-fn busy() -> RpcResponse {
-    RpcResponse::error(ErrorCode::Busy, "rate limit exceeded: at most one keyring request a second")
+fn busy() -> MetaResponse {
+    MetaResponse::error(
+        ErrorCode::Busy,
+        "rate limit exceeded: at most one keyring request a second",
+    )
 }
 
-fn refused(refusal: Refusal) -> RpcResponse {
-    RpcResponse::error(refusal.code(), refusal)
+fn refused(refusal: Refusal) -> MetaResponse {
+    MetaResponse::error(refusal.code(), refusal)
 }
 
 fn keyring_items(response: &KeyringResponse) -> Vec<Vec<u8>> {
@@ -169,7 +172,7 @@ fn keyring_items(response: &KeyringResponse) -> Vec<Vec<u8>> {
 
 async fn send_sync(
     pages: &Pages,
-    response: Result<SyncResponse, RpcResponse>,
+    response: Result<SyncResponse, MetaResponse>,
 ) -> Result<(), SendError> {
     match response {
         Ok(response) => send_items(pages, Ok(response.items())).await,

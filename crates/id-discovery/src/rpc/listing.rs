@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    ErrorCode, IdRange, MembershipProof, NetworkTag, RpcResponse, SignedAnnouncement,
+    ErrorCode, IdRange, MembershipProof, MetaResponse, NetworkTag, SignedAnnouncement,
     iroh_base::PublicKey,
 };
 use irpc::channel::{SendError, mpsc};
@@ -142,7 +142,7 @@ impl<'a> TableQuery<'a> {
         &self,
         whole: &Arc<View>,
         callers: &Callers,
-    ) -> Result<Arc<View>, RpcResponse> {
+    ) -> Result<Arc<View>, MetaResponse> {
         let view = self.table_of(whole).ok_or_else(not_a_member)?;
         let is_within_limit = self.node.charge_list(self.caller, callers);
         if is_within_limit { Ok(view) } else { Err(self.node.too_many_listings()) }
@@ -167,7 +167,7 @@ impl<'a> TableQuery<'a> {
     pub(super) async fn list(
         &self,
         callers: &Callers,
-        pages: &mpsc::Sender<RpcResponse>,
+        pages: &mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
         let whole = self.node.view.borrow().clone();
         match self.admit(&whole, callers) {
@@ -185,7 +185,7 @@ impl<'a> TableQuery<'a> {
     pub(super) async fn send_while_filling(
         &self,
         view: &View,
-        pages: &mpsc::Sender<RpcResponse>,
+        pages: &mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
         send_partial(pages, self.entries(view)).await?;
         let filled = self.node.filled(FILL_TIMEOUT, |whole| self.is_filling(whole)).await;
@@ -202,8 +202,8 @@ impl<'a> TableQuery<'a> {
     }
 }
 
-pub(super) fn still_filling() -> RpcResponse {
-    RpcResponse::error(ErrorCode::Busy, "the node's table is still filling")
+pub(super) fn still_filling() -> MetaResponse {
+    MetaResponse::error(ErrorCode::Busy, "the node's table is still filling")
 }
 
 /// Encodes the entries of the peers that are in `later` but not in `earlier`.

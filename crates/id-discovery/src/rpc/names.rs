@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use id_proto::{
     BlobKey, BlobName, BlobsPage, DecodeError, ErrorCode, FindRequest, GetRequest, ListRequest,
-    MembershipProof, NameChange, NamedBlob, NamedFile, PutRequest, RpcResponse,
+    MembershipProof, MetaResponse, NameChange, NamedBlob, NamedFile, PutRequest,
     iroh_base::PublicKey,
 };
 use irpc::channel::{SendError, mpsc};
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::store::blobs::{Blobs, Change, NameRefusal, StoreError};
 
-type Response = Result<RpcResponse, RpcResponse>;
+type Response = Result<MetaResponse, MetaResponse>;
 
 impl Responder {
     pub(super) async fn dispatch_names(
@@ -55,7 +55,7 @@ impl Responder {
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
-    ) -> Result<&Blobs, RpcResponse> {
+    ) -> Result<&Blobs, MetaResponse> {
         if !self.admits(caller, proof) {
             return Err(not_a_member());
         }
@@ -67,7 +67,7 @@ impl Responder {
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
-    ) -> Result<&Blobs, RpcResponse> {
+    ) -> Result<&Blobs, MetaResponse> {
         let blobs = self.readable(caller, proof)?;
         match self.access.is_writer(&caller) {
             true => Ok(blobs),
@@ -82,7 +82,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         proof: Option<MembershipProof>,
-    ) -> Result<&Blobs, RpcResponse> {
+    ) -> Result<&Blobs, MetaResponse> {
         let blobs = self.readable(caller, proof)?;
         let now = Instant::now();
         let is_allowed = match self.access.is_writer(&caller) {
@@ -97,8 +97,8 @@ impl Responder {
         let plain = request.without_mode();
         let key = plain.as_ref().unwrap_or(request).key().map_err(malformed)?;
         match blobs.get(&key).await.map_err(refusal)? {
-            Some(file) if plain.is_some() => Ok(RpcResponse::Blob(file.encode())),
-            Some(file) => Ok(RpcResponse::Blob(file.blob.encode())),
+            Some(file) if plain.is_some() => Ok(MetaResponse::Blob(file.encode())),
+            Some(file) => Ok(MetaResponse::Blob(file.blob.encode())),
             None => Err(not_found(&key)),
         }
     }
@@ -125,7 +125,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         request: &ListRequest,
-        tx: mpsc::Sender<RpcResponse>,
+        tx: mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
         let blobs = match self.listable(caller, callers, request.proof) {
             Ok(blobs) => blobs,
@@ -159,7 +159,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         request: &FindRequest,
-        tx: mpsc::Sender<RpcResponse>,
+        tx: mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
         let found = async {
             let blobs = self.listable(caller, callers, request.proof)?;
@@ -178,13 +178,13 @@ impl Responder {
 
 /// A writer that packs names into pages.
 struct Pages<'a> {
-    tx: &'a mpsc::Sender<RpcResponse>,
+    tx: &'a mpsc::Sender<MetaResponse>,
     page: BlobsPage,
     n_left: usize,
 }
 
 impl<'a> Pages<'a> {
-    fn new(tx: &'a mpsc::Sender<RpcResponse>, max_entries: u32) -> Self {
+    fn new(tx: &'a mpsc::Sender<MetaResponse>, max_entries: u32) -> Self {
         Self { tx, page: BlobsPage::default(), n_left: max_entries as usize }
     }
 
@@ -212,32 +212,32 @@ impl<'a> Pages<'a> {
     async fn send(&mut self, more: bool) -> Result<(), SendError> {
         let mut page = std::mem::take(&mut self.page);
         page.more = more;
-        send_page(self.tx, RpcResponse::Blobs(page)).await
+        send_page(self.tx, MetaResponse::Blobs(page)).await
     }
 }
 
-fn one(response: Response) -> RpcResponse {
+fn one(response: Response) -> MetaResponse {
     response.unwrap_or_else(|error| error)
 }
 
 fn changed(outcome: Result<NameChange, StoreError>) -> Response {
-    outcome.map(|change| RpcResponse::Changed(change.encode())).map_err(refusal)
+    outcome.map(|change| MetaResponse::Changed(change.encode())).map_err(refusal)
 }
 
-fn not_found(key: &BlobKey) -> RpcResponse {
+fn not_found(key: &BlobKey) -> MetaResponse {
     let why = match key {
         BlobKey::Name(_) => "name not found",
         BlobKey::Hash(_) => "no named blob has this hash",
     };
-    RpcResponse::error(ErrorCode::NotFound, why)
+    MetaResponse::error(ErrorCode::NotFound, why)
 }
 
-fn not_a_writer() -> RpcResponse {
+fn not_a_writer() -> MetaResponse {
     let why = "only the node's administrators and writers may change names";
-    RpcResponse::error(ErrorCode::NotWriter, why)
+    MetaResponse::error(ErrorCode::NotWriter, why)
 }
 
-fn refusal(error: StoreError) -> RpcResponse {
+fn refusal(error: StoreError) -> MetaResponse {
     let code = match error {
         StoreError::Refused(NameRefusal::NotFound) => ErrorCode::NotFound,
         StoreError::Refused(NameRefusal::NameTaken) => ErrorCode::NameTaken,
@@ -247,5 +247,5 @@ fn refusal(error: StoreError) -> RpcResponse {
         _ if error.is_lack_of_space() => ErrorCode::Full,
         StoreError::NoRoom | StoreError::Io(_) | StoreError::Failed => ErrorCode::Internal,
     };
-    RpcResponse::error(code, error)
+    MetaResponse::error(code, error)
 }

@@ -8,7 +8,7 @@ use std::{
 
 use id_client::{Hubs, PathKind, Route};
 use id_proto::{
-    ErrorCode, MembershipProof, PeerPath, PeerRoute, RoutesRequest, RpcResponse,
+    ErrorCode, MembershipProof, MetaResponse, PeerPath, PeerRoute, RoutesRequest,
     iroh_base::PublicKey,
 };
 use tokio::time::sleep;
@@ -42,7 +42,7 @@ impl Responder {
         caller: Caller,
         callers: &Callers,
         proof: Option<MembershipProof>,
-    ) -> Result<Vec<Vec<u8>>, RpcResponse> {
+    ) -> Result<Vec<Vec<u8>>, MetaResponse> {
         self.admit_local(caller, callers, proof)?;
         let view = self.view_for(caller.0, proof)?;
         let listed =
@@ -56,7 +56,7 @@ impl Responder {
         caller: Caller,
         callers: &Callers,
         request: &RoutesRequest,
-    ) -> Result<Vec<Vec<u8>>, RpcResponse> {
+    ) -> Result<Vec<Vec<u8>>, MetaResponse> {
         self.admit_local(caller, callers, request.proof)?;
         let view = self.view.borrow().clone();
         let Some(peer) = request.ping().map_err(malformed)? else {
@@ -64,7 +64,7 @@ impl Responder {
             return Ok(listed.map(|(peer, route)| encode(peer, route, None)).collect());
         };
         if view.entry(&peer).is_none() {
-            return Err(RpcResponse::error(ErrorCode::NotFound, "the peer is not listed"));
+            return Err(MetaResponse::error(ErrorCode::NotFound, "the peer is not listed"));
         }
         let pong = self.ping(peer).await;
         Ok(Vec::from_iter(pong.map(|(route, elapsed)| encode(peer, route, Some(elapsed)))))
@@ -95,7 +95,7 @@ impl Responder {
         (caller, ip): Caller,
         callers: &Callers,
         proof: Option<MembershipProof>,
-    ) -> Result<(), RpcResponse> {
+    ) -> Result<(), MetaResponse> {
         if !self.admits(caller, proof) {
             return Err(not_a_member());
         }
@@ -108,7 +108,7 @@ impl Responder {
                 || Interfaces::now().iter().any(|it| it.addrs.contains(&ip))
         };
         if !ip.map(|ip| ip.to_canonical()).is_some_and(is_own) {
-            return Err(RpcResponse::error(
+            return Err(MetaResponse::error(
                 ErrorCode::NotOperator,
                 "only local callers may read paths",
             ));

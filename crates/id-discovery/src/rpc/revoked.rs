@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use id_proto::{RpcRequest, iroh_base::PublicKey, limits::MAX_REQUEST_LEN};
+use id_proto::{MetaRequest, iroh_base::PublicKey, limits::MAX_REQUEST_LEN};
 use iroh::endpoint::{Connection, ConnectionState};
 use irpc::channel::mpsc;
 use tokio::time::timeout;
@@ -32,7 +32,7 @@ impl Service {
                 Some(stream) => stream,
                 None => connection.accept_bi().await.ok()?,
             };
-            let RpcRequest::Sync(request) = read_request(&mut recv, MAX_REQUEST_LEN).await.ok()?
+            let MetaRequest::Sync(request) = read_request(&mut recv, MAX_REQUEST_LEN).await.ok()?
             else {
                 return None;
             };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use id_proto::{
-    HeldAge, HeldParts, IdRange, RpcResponse, SnapshotItem, SnapshotRequest, TableHashes,
+    HeldAge, HeldParts, IdRange, MetaResponse, SnapshotItem, SnapshotRequest, TableHashes,
     iroh_base::PublicKey,
 };
 use irpc::channel::{SendError, mpsc};
@@ -22,7 +22,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         request: &SnapshotRequest,
-        pages: &mpsc::Sender<RpcResponse>,
+        pages: &mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
         let query =
             TableQuery::new(self, caller, request.proof, request.max_entries, request.former());

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use id_proto::{ErrorCode, RpcResponse, TagsRequest, iroh_base::PublicKey};
+use id_proto::{ErrorCode, MetaResponse, TagsRequest, iroh_base::PublicKey};
 use irpc::channel::{SendError, mpsc};
 use tokio::time::timeout_at;
 
@@ -23,7 +23,7 @@ impl Responder {
         caller: PublicKey,
         callers: &Callers,
         request: &TagsRequest,
-        pages: &mpsc::Sender<RpcResponse>,
+        pages: &mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
         if !self.admits(caller, request.proof) {
             return pages.send(not_a_member()).await;
@@ -31,7 +31,7 @@ impl Responder {
         if !callers.charge_tags(caller, Instant::now()) {
             self.busy.count(Busy::Tags);
             let why = "rate limit exceeded: at most 25 requests for tags a second";
-            return pages.send(RpcResponse::error(ErrorCode::Busy, why)).await;
+            return pages.send(MetaResponse::error(ErrorCode::Busy, why)).await;
         }
         let mut wanted = match request.wanted() {
             Ok(wanted) => wanted,

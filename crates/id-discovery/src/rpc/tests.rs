@@ -10,8 +10,8 @@ use std::{collections::BTreeSet, fs, process::Command, time::Instant};
 use futures::TryStreamExt;
 use id_client::{Client, frame::read_frame};
 use id_proto::{
-    ChangeSecretsRequest, DiscoverRequest, ErrorCode, Exclusion, ListPeersRequest, Network,
-    PeerAnnouncement, PeerEntry, PeersPage, RpcRequest, RpcResponse, SecretChange,
+    ChangeSecretsRequest, DiscoverRequest, ErrorCode, Exclusion, ListPeersRequest, MetaRequest,
+    MetaResponse, Network, PeerAnnouncement, PeerEntry, PeersPage, SecretChange,
     SignedAnnouncement, UnverifiedAnnouncement, WhoamiRequest,
     iroh_base::{EndpointAddr, SecretKey, TransportAddr},
     limits::{MAX_RESPONSE_LEN, MAX_SIGNED_LEN},
@@ -123,38 +123,38 @@ fn frame(content: &[u8]) -> Vec<u8> {
 }
 
 fn whoami() -> Vec<u8> {
-    frame(&RpcRequest::Whoami(WhoamiRequest { proof: None }).encode())
+    frame(&MetaRequest::Whoami(WhoamiRequest { proof: None }).encode())
 }
 
 fn list_peers(max_entries: u32) -> Vec<u8> {
-    frame(&RpcRequest::ListPeers(ListPeersRequest { proof: None, max_entries }).encode())
+    frame(&MetaRequest::ListPeers(ListPeersRequest { proof: None, max_entries }).encode())
 }
 
 /// Sends bytes on a new stream, finishes it, and reads every response.
-async fn call(connection: &Connection, bytes: &[u8]) -> Vec<RpcResponse> {
+async fn call(connection: &Connection, bytes: &[u8]) -> Vec<MetaResponse> {
     let (mut send, mut recv) = connection.open_bi().await.unwrap();
     send.write_all(bytes).await.unwrap();
     send.finish().unwrap();
     responses(&mut recv).await
 }
 
-async fn responses(recv: &mut iroh::endpoint::RecvStream) -> Vec<RpcResponse> {
+async fn responses(recv: &mut iroh::endpoint::RecvStream) -> Vec<MetaResponse> {
     let mut responses = Vec::new();
     while let Some(frame) = read_frame(recv, MAX_RESPONSE_LEN).await.unwrap() {
-        responses.push(RpcResponse::decode(&frame).unwrap());
+        responses.push(MetaResponse::decode(&frame).unwrap());
     }
     responses
 }
 
 #[track_caller]
-fn assert_error(responses: &[RpcResponse], code: ErrorCode) {
-    let [RpcResponse::Error(error)] = responses else { panic!("{responses:?}") };
+fn assert_error(responses: &[MetaResponse], code: ErrorCode) {
+    let [MetaResponse::Error(error)] = responses else { panic!("{responses:?}") };
     assert_eq!(error.code(), code, "{}", error.message);
 }
 
 async fn assert_lives(connection: &Connection) {
     let responses = call(connection, &whoami()).await;
-    assert!(matches!(responses[..], [RpcResponse::Whoami(_)]), "{responses:?}");
+    assert!(matches!(responses[..], [MetaResponse::Whoami(_)]), "{responses:?}");
 }
 
 #[tokio::test]
@@ -173,7 +173,7 @@ async fn unknown_request_is_unsupported_and_keeps_connection() {
 async fn invalid_request_is_malformed_and_keeps_connection() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
-        let behind = [RpcRequest::Whoami(WhoamiRequest { proof: None }).encode(), vec![0]];
+        let behind = [MetaRequest::Whoami(WhoamiRequest { proof: None }).encode(), vec![0]];
         let no_requests = [
             ("nothing", Vec::new()),
             ("an empty frame", frame(&[])),
@@ -215,7 +215,7 @@ async fn oversized_request_is_refused_before_reading() {
 async fn only_owner_may_send_large_change_secrets() {
     let members = peers(200, short).iter().map(|peer| peer.node_id).collect();
     let change = SecretChange::Exclude(Exclusion::new(&[].into(), &members));
-    let request = RpcRequest::from(ChangeSecretsRequest { proof: None, change }).encode();
+    let request = MetaRequest::from(ChangeSecretsRequest { proof: None, change }).encode();
     assert!(request.len() > MAX_REQUEST_LEN);
     let (endpoint, owner) = (bind_on_loopback().await, bind_on_loopback().await);
     let own = BTreeSet::from([owner.id()]);
@@ -242,7 +242,7 @@ async fn data_after_request_is_ignored() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
         let responses = call(&connection, &[whoami(), whoami(), vec![0xff; 100]].concat()).await;
-        assert!(matches!(responses[..], [RpcResponse::Whoami(_)]), "{responses:?}");
+        assert!(matches!(responses[..], [MetaResponse::Whoami(_)]), "{responses:?}");
     })
     .await;
 }
@@ -285,7 +285,7 @@ async fn incomplete_requests_do_not_block_others() {
         for (send, recv) in &mut unfinished {
             send.write_all(&request[1..]).await.unwrap();
             let responses = responses(recv).await;
-            assert!(matches!(responses[..], [RpcResponse::Whoami(_)]), "{responses:?}");
+            assert!(matches!(responses[..], [MetaResponse::Whoami(_)]), "{responses:?}");
         }
     })
     .await;
@@ -361,7 +361,7 @@ async fn idle_timeout_spares_active_connection() {
         send.write_all(&whoami()[..1]).await.unwrap();
         assert_closed(&idle, 0, "idle").await;
         send.write_all(&whoami()[1..]).await.unwrap();
-        assert!(matches!(responses(&mut recv).await[..], [RpcResponse::Whoami(_)]));
+        assert!(matches!(responses(&mut recv).await[..], [MetaResponse::Whoami(_)]));
         assert_closed(&busy, 0, "idle").await;
     })
     .await;
@@ -374,7 +374,7 @@ async fn listing_rate_limit_applies_per_caller() {
         let mut n_refused = 0;
         for _ in 0..20 {
             let responses = call(&connection, &list_peers(u32::MAX)).await;
-            if matches!(responses[..], [RpcResponse::Error(_)]) {
+            if matches!(responses[..], [MetaResponse::Error(_)]) {
                 assert_error(&responses, ErrorCode::Busy);
                 n_refused += 1;
             }
@@ -430,9 +430,9 @@ async fn callers_are_served_after_address_validation() {
     .await;
 }
 
-fn pages(responses: Vec<RpcResponse>) -> Vec<PeersPage> {
+fn pages(responses: Vec<MetaResponse>) -> Vec<PeersPage> {
     let page = |response| match response {
-        RpcResponse::Peers(page) => page,
+        MetaResponse::Peers(page) => page,
         other => panic!("{other:?}"),
     };
     responses.into_iter().map(page).collect()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use id_proto::{IdRange, ReconcileRequest, RpcRequest, iroh_base::PublicKey};
+use id_proto::{IdRange, MetaRequest, ReconcileRequest, iroh_base::PublicKey};
 use rand::RngExt;
 
 use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, SimEvent, World, node::Node};
@@ -44,7 +44,8 @@ impl Node {
             let items: Vec<_> = match &request {
                 Request::Table => view.encoded_entries(IdRange::ALL, now).collect(),
                 Request::Ranges(query) => {
-                    len += RpcRequest::Reconcile(ReconcileRequest::new(None, query)).encode().len();
+                    len +=
+                        MetaRequest::Reconcile(ReconcileRequest::new(None, query)).encode().len();
                     view.reconcile(query, now).collect()
                 }
             };

@@ -7,7 +7,7 @@ use id_node::{
     id_client::{
         frame::read_frame,
         id_proto::{
-            ErrorCode, PeersPage, RpcResponse, limits::MAX_REQUEST_LEN, version::META_ALPN,
+            ErrorCode, MetaResponse, PeersPage, limits::MAX_REQUEST_LEN, version::META_ALPN,
         },
     },
     iroh::{
@@ -57,10 +57,10 @@ impl DialBack {
     async fn prove(self, me: &Endpoint, network: &Network) {
         let mut page = PeersPage::default();
         assert!(page.push(&network.prove(&me.id(), &self.0.remote_id())));
-        self.respond(&RpcResponse::Peers(page)).await;
+        self.respond(&MetaResponse::Peers(page)).await;
     }
 
-    async fn respond(mut self, response: &RpcResponse) {
+    async fn respond(mut self, response: &MetaResponse) {
         let frame = postcard::to_stdvec(&postcard::to_stdvec(response).unwrap()).unwrap();
         self.1.write_all(&frame).await.unwrap();
         self.1.finish().unwrap();
@@ -73,7 +73,10 @@ async fn busy_response_and_lost_connection_are_retried() {
     lab(async |lab| {
         let Caller { endpoint, _server, dialled, _accepted } = Caller::during_change(lab).await;
         let script = async {
-            DialBack::next(&endpoint).await.respond(&RpcResponse::error(ErrorCode::Busy, "")).await;
+            DialBack::next(&endpoint)
+                .await
+                .respond(&MetaResponse::error(ErrorCode::Busy, ""))
+                .await;
             DialBack::next(&endpoint).await.0.close(0_u32.into(), b"");
             DialBack::next(&endpoint).await.prove(&endpoint, &private("new")).await;
         };

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use id_proto::{PathsRequest, PeerPath, PeerRoute, RoutesRequest, RpcRequest};
+use id_proto::{MetaRequest, PathsRequest, PeerPath, PeerRoute, RoutesRequest};
 
 use crate::{Case, key, vectors};
 
-const REQUEST: RpcRequest = RpcRequest::Paths(PathsRequest { proof: None });
+const REQUEST: MetaRequest = MetaRequest::Paths(PathsRequest { proof: None });
 
 pub(crate) const CASES: &[Case] = &[
     Case {
         vector: &vectors::REQUEST_PATHS,
         write: || REQUEST.encode(),
-        check_read: |bytes| assert_eq!(RpcRequest::decode(bytes), Ok(REQUEST)),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(REQUEST)),
     },
     Case {
         vector: &vectors::PEER_PATH,
@@ -22,7 +22,7 @@ pub(crate) const CASES: &[Case] = &[
     Case {
         vector: &vectors::REQUEST_ROUTES,
         write: || ping().encode(),
-        check_read: |bytes| assert_eq!(RpcRequest::decode(bytes), Ok(ping())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(ping())),
     },
     Case {
         vector: &vectors::PEER_ROUTE,
@@ -31,8 +31,8 @@ pub(crate) const CASES: &[Case] = &[
     },
 ];
 
-fn ping() -> RpcRequest {
-    RpcRequest::Routes(RoutesRequest::new(None, Some(key(1))))
+fn ping() -> MetaRequest {
+    MetaRequest::Routes(RoutesRequest::new(None, Some(key(1))))
 }
 
 fn route() -> PeerRoute {

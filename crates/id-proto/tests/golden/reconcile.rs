@@ -1,15 +1,15 @@
 //! The values of the vectors of reconciliation.
 
-use id_proto::{IdRange, RangeQuery, RangeSummary, ReconcileRequest, RpcRequest};
+use id_proto::{IdRange, MetaRequest, RangeQuery, RangeSummary, ReconcileRequest};
 
 use crate::{Case, bare_announcement, key, vectors};
 
 pub(crate) const CASES: &[Case] = &[
     Case {
         vector: &vectors::REQUEST_RECONCILE,
-        write: || RpcRequest::Reconcile(request()).encode(),
+        write: || MetaRequest::Reconcile(request()).encode(),
         check_read: |bytes| {
-            assert_eq!(RpcRequest::decode(bytes), Ok(RpcRequest::Reconcile(request())));
+            assert_eq!(MetaRequest::decode(bytes), Ok(MetaRequest::Reconcile(request())));
             assert_eq!(request().query(), Ok(query()));
         },
     },

@@ -1,7 +1,7 @@
 //! The values of the roster's vectors.
 
 use id_proto::{
-    ChangeRosterRequest, JoinRequest, Network, PeersPage, RpcRequest, RpcResponse, SyncRequest,
+    ChangeRosterRequest, JoinRequest, MetaRequest, MetaResponse, Network, PeersPage, SyncRequest,
     iroh_base::EndpointAddr,
     roster::{
         BucketDigests, RecordAction, RosterChange, RosterId, RosterInvitation, SignedRecord,
@@ -84,22 +84,22 @@ pub(crate) const CASES: &[Case] = &[
     Case {
         vector: &vectors::REQUEST_SYNC,
         write: || request_sync().encode(),
-        check_read: |bytes| assert_eq!(RpcRequest::decode(bytes), Ok(request_sync())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(request_sync())),
     },
     Case {
         vector: &vectors::REQUEST_SYNC_NOTICE,
         write: || request_sync_notice().encode(),
-        check_read: |bytes| assert_eq!(RpcRequest::decode(bytes), Ok(request_sync_notice())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(request_sync_notice())),
     },
     Case {
         vector: &vectors::REQUEST_JOIN,
         write: || request_join().encode(),
-        check_read: |bytes| assert_eq!(RpcRequest::decode(bytes), Ok(request_join())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(request_join())),
     },
     Case {
         vector: &vectors::REQUEST_CHANGE_ROSTER,
         write: || request_change_roster().encode(),
-        check_read: |bytes| assert_eq!(RpcRequest::decode(bytes), Ok(request_change_roster())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(request_change_roster())),
     },
     Case {
         vector: &vectors::SYNC_HEADER,
@@ -120,7 +120,7 @@ pub(crate) const CASES: &[Case] = &[
         vector: &vectors::RESPONSE_SYNC,
         write: || response_sync().encode(),
         check_read: |bytes| {
-            let Ok(RpcResponse::Peers(page)) = RpcResponse::decode(bytes) else {
+            let Ok(MetaResponse::Peers(page)) = MetaResponse::decode(bytes) else {
                 panic!("no page")
             };
             assert_eq!(read_sync(page.items().map(Result::unwrap)), sync_response());
@@ -241,11 +241,11 @@ fn summary() -> Summary {
     }
 }
 
-fn request_sync() -> RpcRequest {
+fn request_sync() -> MetaRequest {
     let removed = Network::derive("orchard", "apple tree").unwrap();
     let hashes = [record_found().hash()];
     let (records, keyrings) = (Summary::digest_records(&hashes), Summary::digest_keyrings([]));
-    RpcRequest::Sync(SyncRequest {
+    MetaRequest::Sync(SyncRequest {
         proof: Some(proof()),
         more_proofs: vec![removed.prove(&key(1), &key(2))],
         summary: Summary { roster: Some(roster()), records, keyrings },
@@ -253,18 +253,18 @@ fn request_sync() -> RpcRequest {
     })
 }
 
-fn request_sync_notice() -> RpcRequest {
+fn request_sync_notice() -> MetaRequest {
     let (proof, more_proofs) = (Some(proof()), Vec::new());
-    RpcRequest::Sync(SyncRequest { proof, more_proofs, summary: summary(), buckets: None })
+    MetaRequest::Sync(SyncRequest { proof, more_proofs, summary: summary(), buckets: None })
 }
 
-fn request_join() -> RpcRequest {
-    RpcRequest::Join(JoinRequest { proof: None, record: record_join().bytes().to_vec().into() })
+fn request_join() -> MetaRequest {
+    MetaRequest::Join(JoinRequest { proof: None, record: record_join().bytes().to_vec().into() })
 }
 
-fn request_change_roster() -> RpcRequest {
+fn request_change_roster() -> MetaRequest {
     let change = change_revoke().encode().into();
-    RpcRequest::ChangeRoster(ChangeRosterRequest { proof: None, change })
+    MetaRequest::ChangeRoster(ChangeRosterRequest { proof: None, change })
 }
 
 fn sync_response() -> SyncResponse {
@@ -294,10 +294,10 @@ fn read_sync<'a>(items: impl Iterator<Item = &'a [u8]>) -> SyncResponse {
     reader.finish().unwrap()
 }
 
-fn response_sync() -> RpcResponse {
+fn response_sync() -> MetaResponse {
     let mut page = PeersPage::default();
     assert!(sync_response().items().all(|item| page.push(&item)));
-    RpcResponse::Peers(page)
+    MetaResponse::Peers(page)
 }
 
 fn ticket_roster() -> RosterInvitation {

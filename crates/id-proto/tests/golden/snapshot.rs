@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use id_proto::{HeldAge, HeldParts, RpcRequest, SnapshotItem, SnapshotRequest, TableHashes};
+use id_proto::{HeldAge, HeldParts, MetaRequest, SnapshotItem, SnapshotRequest, TableHashes};
 
 use crate::{Case, announcement, bare_announcement, key, vectors};
 
@@ -16,12 +16,12 @@ pub(crate) const CASES: &[Case] = &[
     Case {
         vector: &vectors::REQUEST_SNAPSHOT,
         write: || whole().encode(),
-        check_read: |bytes| assert_eq!(RpcRequest::decode(bytes), Ok(whole())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(whole())),
     },
     Case {
         vector: &vectors::REQUEST_SNAPSHOT_HELD,
         write: || difference().encode(),
-        check_read: |bytes| assert_eq!(RpcRequest::decode(bytes), Ok(difference())),
+        check_read: |bytes| assert_eq!(MetaRequest::decode(bytes), Ok(difference())),
     },
     Case {
         vector: &vectors::SNAPSHOT_HELD,
@@ -55,20 +55,20 @@ pub(crate) const CASES: &[Case] = &[
     },
 ];
 
-fn whole() -> RpcRequest {
+fn whole() -> MetaRequest {
     let mut request = SnapshotRequest::new(None, 1000, []);
     (request.wants_status, request.max_states) = (true, 100);
-    RpcRequest::Snapshot(request)
+    MetaRequest::Snapshot(request)
 }
 
 fn hashes() -> TableHashes {
     TableHashes::new([&announcement()])
 }
 
-fn difference() -> RpcRequest {
+fn difference() -> MetaRequest {
     let mut request = SnapshotRequest::new(None, 1000, []);
     request.held = Some(hashes().describe(16));
-    RpcRequest::Snapshot(request)
+    MetaRequest::Snapshot(request)
 }
 
 fn held() -> HeldParts {

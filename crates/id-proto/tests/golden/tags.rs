@@ -1,8 +1,8 @@
 //! The values of the vectors of large tags.
 
 use id_proto::{
-    Extensions, PeersPage, RpcRequest, RpcResponse, SignedAnnouncement, TagSet, Tags, TagsRequest,
-    UnverifiedAnnouncement, limits::MAX_TAGS_WAIT,
+    Extensions, MetaRequest, MetaResponse, PeersPage, SignedAnnouncement, TagSet, Tags,
+    TagsRequest, UnverifiedAnnouncement, limits::MAX_TAGS_WAIT,
 };
 
 use crate::{Case, bare_announcement, key, secret, vectors};
@@ -26,16 +26,16 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         vector: &vectors::REQUEST_TAGS,
-        write: || RpcRequest::Tags(request()).encode(),
+        write: || MetaRequest::Tags(request()).encode(),
         check_read: |bytes| {
-            assert_eq!(RpcRequest::decode(bytes), Ok(RpcRequest::Tags(request())));
+            assert_eq!(MetaRequest::decode(bytes), Ok(MetaRequest::Tags(request())));
             assert_eq!(request().wanted(), Ok(vec![(key(2), set().digest())]));
         },
     },
     Case {
         vector: &vectors::RESPONSE_TAGS,
         write: || response().encode(),
-        check_read: |bytes| assert_eq!(RpcResponse::decode(bytes), Ok(response())),
+        check_read: |bytes| assert_eq!(MetaResponse::decode(bytes), Ok(response())),
     },
 ];
 
@@ -56,8 +56,8 @@ fn request() -> TagsRequest {
     TagsRequest::new(None, &[(key(2), set().digest())], MAX_TAGS_WAIT)
 }
 
-fn response() -> RpcResponse {
+fn response() -> MetaResponse {
     let mut page = PeersPage::default();
     assert!(page.push(set().bytes()));
-    RpcResponse::Peers(page)
+    MetaResponse::Peers(page)
 }

@@ -2,7 +2,7 @@
 
 use data_encoding::HEXLOWER;
 use id_proto::{
-    GossipMessage, PeerEntry, RpcRequest, RpcResponse, SignedKeyring, Ticket,
+    GossipMessage, MetaRequest, MetaResponse, PeerEntry, SignedKeyring, Ticket,
     UnverifiedAnnouncement, UnverifiedLeave, UnverifiedSuspicion,
     iroh_base::SecretKey,
     roster::{RosterChange, RosterId, RosterInvitation, SignedRecord},
@@ -51,12 +51,12 @@ const KINDS: [Kind; 12] = [
     Kind {
         name: "MetaRequest",
         example: &vectors::REQUEST_LIST_PEERS,
-        is_accepted: |it| RpcRequest::decode(it).is_ok(),
+        is_accepted: |it| MetaRequest::decode(it).is_ok(),
     },
     Kind {
         name: "MetaResponse",
         example: &vectors::RESPONSE_PEERS,
-        is_accepted: |it| RpcResponse::decode(it).is_ok(),
+        is_accepted: |it| MetaResponse::decode(it).is_ok(),
     },
     Kind {
         name: "PeerEntry",

@@ -7,7 +7,7 @@ type Paths = (u8, Option<[u8; 32]>);
 
 #[test]
 fn frozen_request_round_trips_todays_encoding() {
-    let bytes = decode::<id_proto::RpcRequest>(&vectors::REQUEST_PATHS.bytes()).encode();
+    let bytes = decode::<id_proto::MetaRequest>(&vectors::REQUEST_PATHS.bytes()).encode();
     assert_eq!(bytes[0], 23);
     reread::<Paths>(&bytes);
 }

@@ -18,7 +18,7 @@ type Reconcile = (u8, Option<Proof>, [u8; 16], Vec<u64>, Vec<u64>);
 #[test]
 fn frozen_requests_round_trip_todays_encoding() {
     let todays = |number, vector: &vectors::Vector| {
-        let bytes = decode::<id_proto::RpcRequest>(&vector.bytes()).encode();
+        let bytes = decode::<id_proto::MetaRequest>(&vector.bytes()).encode();
         assert_eq!(bytes[0], number);
         bytes
     };

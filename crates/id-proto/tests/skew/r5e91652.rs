@@ -1,7 +1,7 @@
 //! Frozen messages that were added up to release 5e91652 (protocol versions 12 to 14), as tuples that
 //! start with the variant's number.
 
-use id_proto::{RpcRequest, SnapshotItem};
+use id_proto::{MetaRequest, SnapshotItem};
 use serde_bytes::ByteBuf;
 
 use crate::{decode, reread, vectors};
@@ -21,7 +21,7 @@ type Enclosed = (u8, ByteBuf);
 #[test]
 fn frozen_requests_round_trip_todays_encoding() {
     let todays = |number, vector: &vectors::Vector| {
-        let bytes = decode::<RpcRequest>(&vector.bytes()).encode();
+        let bytes = decode::<MetaRequest>(&vector.bytes()).encode();
         assert_eq!(bytes[0], number);
         bytes
     };

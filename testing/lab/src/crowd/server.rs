@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use id_client::transport_config;
 use id_proto::{
-    About, ErrorCode, IdRange, PeersPage, RangeQuery, RangeSummary, RpcRequest, RpcResponse,
+    About, ErrorCode, IdRange, MetaRequest, MetaResponse, PeersPage, RangeQuery, RangeSummary,
     WhoamiResponse,
     iroh_base::PublicKey,
     version::{META_ALPN, ProtocolVersion},
@@ -14,7 +14,7 @@ use iroh::{Endpoint, endpoint::Connection};
 
 use super::{Shared, members::Members};
 
-type Message = <RpcRequest as irpc::Service>::Message;
+type Message = <MetaRequest as irpc::Service>::Message;
 
 /// The IPv4 and UDP headers of a datagram, in bytes.
 const HEADERS: u64 = 28;
@@ -44,7 +44,7 @@ pub(super) async fn serve(
 }
 
 async fn answer(connection: &Connection, me: PublicKey, members: &Shared) -> Result<()> {
-    while let Some(message) = irpc_iroh::read_request::<RpcRequest>(connection).await? {
+    while let Some(message) = irpc_iroh::read_request::<MetaRequest>(connection).await? {
         let (items, pages) = match message {
             Message::Whoami(call) => {
                 let response = whoami(me, &members.lock());
@@ -54,7 +54,7 @@ async fn answer(connection: &Connection, me: PublicKey, members: &Shared) -> Res
             Message::ListPeers(call) => (members.lock().items(IdRange::ALL).collect(), call.tx),
             Message::Reconcile(call) => (reconcile(&call.inner.query()?, &members.lock()), call.tx),
             other => {
-                other.refuse(RpcResponse::error(ErrorCode::Unsupported, "not a node")).await?;
+                other.refuse(MetaResponse::error(ErrorCode::Unsupported, "not a node")).await?;
                 continue;
             }
         };
@@ -62,16 +62,16 @@ async fn answer(connection: &Connection, me: PublicKey, members: &Shared) -> Res
         for item in items {
             if !page.push(&item) {
                 page.more = true;
-                pages.send(RpcResponse::Peers(std::mem::take(&mut page))).await?;
+                pages.send(MetaResponse::Peers(std::mem::take(&mut page))).await?;
                 ensure!(page.push(&item), "an entry is longer than a page");
             }
         }
-        pages.send(RpcResponse::Peers(page)).await?;
+        pages.send(MetaResponse::Peers(page)).await?;
     }
     Ok(())
 }
 
-fn whoami(me: PublicKey, members: &Members) -> RpcResponse {
+fn whoami(me: PublicKey, members: &Members) -> MetaResponse {
     let about = members.get(&me).map(|own| About {
         node_id: me,
         agent: own.agent.clone(),
@@ -81,7 +81,7 @@ fn whoami(me: PublicKey, members: &Members) -> RpcResponse {
         announcement: own.clone(),
     });
     let protocol_versions = ProtocolVersion::ALL.iter().map(|version| version.number()).collect();
-    RpcResponse::Whoami(WhoamiResponse { protocol_versions, about: about.map(|it| it.encode()) })
+    MetaResponse::Whoami(WhoamiResponse { protocol_versions, about: about.map(|it| it.encode()) })
 }
 
 fn reconcile(query: &RangeQuery, members: &Members) -> Vec<Vec<u8>> {

@@ -76,7 +76,7 @@ fn sync_with(
             Request::Ranges(query) => {
                 let request = ReconcileRequest::new(Some([0; 32]), query);
                 assert_eq!(request.query().as_ref(), Ok(query), "a server accepts it");
-                outcome.n_bytes += id_proto::RpcRequest::Reconcile(request).encode().len();
+                outcome.n_bytes += id_proto::MetaRequest::Reconcile(request).encode().len();
                 respond(query)
             }
         };

@@ -128,7 +128,7 @@ async fn rate_limit_spares_other_requests() {
     let operator = bind_on_loopback().await;
     let (router, mut queue) = started(&Network::public(), &[&operator]).await;
     let connection = operator.connect(router.endpoint().addr(), META_ALPN).await.unwrap();
-    let empty = frame(&RpcRequest::Discover(DiscoverRequest::new(None)).encode());
+    let empty = frame(&MetaRequest::Discover(DiscoverRequest::new(None)).encode());
     let taken = async {
         let mut n = 0;
         while let Some(Request::Import(Imported { report, .. })) = queue.recv().await {
@@ -143,7 +143,7 @@ async fn rate_limit_spares_other_requests() {
         let mut n_taken = 0;
         loop {
             match &call(&connection, &empty).await[..] {
-                [RpcResponse::Discovered(_)] => n_taken += 1,
+                [MetaResponse::Discovered(_)] => n_taken += 1,
                 busy => break assert_error(busy, ErrorCode::Busy),
             }
             let earned = started.elapsed().as_millis() / limits.imports.gap.as_millis();
@@ -208,6 +208,6 @@ async fn false_item_length_counts_as_one_item() {
         report.send(result).unwrap();
     };
     let (responses, ()) = futures::join!(call(&connection, &request_bytes), taken);
-    assert!(matches!(responses[..], [RpcResponse::Discovered(_)]), "{responses:?}");
+    assert!(matches!(responses[..], [MetaResponse::Discovered(_)]), "{responses:?}");
     close(&[&operator], &router).await;
 }

@@ -16,7 +16,7 @@ async fn table_is_split_into_full_pages() {
         assert_eq!(more, expected);
         assert!(pages.len() >= n_peers as usize * 400 / MAX_RESPONSE_LEN, "{}", pages.len());
         for page in &pages[..pages.len() - 1] {
-            let len = RpcResponse::Peers(page.clone()).encode().len();
+            let len = MetaResponse::Peers(page.clone()).encode().len();
             assert!(len > MAX_RESPONSE_LEN - 600, "a page of {len} bytes isn't full");
         }
 

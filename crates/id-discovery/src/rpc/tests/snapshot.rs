@@ -107,7 +107,7 @@ async fn snapshot(
     request: SnapshotRequest,
 ) -> (Vec<PeersPage>, Vec<PeersPage>, usize) {
     let responses =
-        call(&served.connect().await, &frame(&RpcRequest::Snapshot(request).encode())).await;
+        call(&served.connect().await, &frame(&MetaRequest::Snapshot(request).encode())).await;
     let len = responses.iter().map(|it| it.encode().len()).sum();
     let mut preface = pages(responses);
     let entries = preface.split_off(preface.iter().position(|it| !it.more).unwrap() + 1);

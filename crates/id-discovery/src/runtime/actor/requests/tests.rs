@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use id_client::frame::read_frame;
 use id_proto::{
-    ErrorCode, MetaRequest, PeerEntry, PeersPage, RpcResponse, SignedAnnouncement, Source,
+    ErrorCode, MetaRequest, MetaResponse, PeerEntry, PeersPage, SignedAnnouncement, Source,
     limits::MAX_REQUEST_LEN, version::META_ALPN,
 };
 use iroh::{
@@ -107,8 +107,8 @@ impl ProtocolHandler for MinimalServer {
                 page.push(&PeerEntry { announcement, age, source, verified_age: None }.encode())
             );
             let response = match MetaRequest::decode(&request) {
-                Ok(MetaRequest::ListPeers(_)) => RpcResponse::Peers(page),
-                _ => RpcResponse::error(ErrorCode::Unsupported, "unknown request"),
+                Ok(MetaRequest::ListPeers(_)) => MetaResponse::Peers(page),
+                _ => MetaResponse::error(ErrorCode::Unsupported, "unknown request"),
             };
             irpc::channel::oneshot::Sender::from(send).send(response).await.unwrap();
         }

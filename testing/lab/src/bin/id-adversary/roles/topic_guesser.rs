@@ -139,14 +139,7 @@ fn tells_something(answer: &MetaResponse) -> bool {
     match answer {
         MetaResponse::Error(_) => false,
         MetaResponse::Whoami(whoami) => whoami.about.is_some(),
-        MetaResponse::Peers(_)
-        | MetaResponse::Status(_)
-        | MetaResponse::Introducers(_)
-        | MetaResponse::Explanation(_)
-        | MetaResponse::Discovered(_)
-        | MetaResponse::Blobs(_)
-        | MetaResponse::Blob(_)
-        | MetaResponse::Changed(_) => true,
+        _ => true,
     }
 }
 
