@@ -99,8 +99,8 @@ fn denying_a_peer_removes_only_that_peer() {
     let mut world = World::settled();
     world.meet(&mut bad);
     world.meet(&mut good);
-    let effects = world.access(deny(&[bad.id()]));
-    assert_eq!(forgotten(&effects), [(bad.id(), RemovalReason::Denied)]);
+    let outputs = world.access(deny(&[bad.id()]));
+    assert_eq!(forgotten(&outputs), [(bad.id(), RemovalReason::Denied)]);
     assert_eq!(world.node.out.stats.removed(RemovalReason::Denied), 1);
     assert!(!world.has(&bad) && world.has(&good));
     let view = world.node.view();
@@ -120,8 +120,8 @@ fn deny_list_overrides_eviction_protection() {
     world.meet(&mut configured);
     world.handle(Input::NeighbourUp(me));
     world.meet(&mut near);
-    let effects = world.access(deny(&[verified.id(), configured.id(), near.id()]));
-    assert_eq!(forgotten(&effects).len(), 3);
+    let outputs = world.access(deny(&[verified.id(), configured.id(), near.id()]));
+    assert_eq!(forgotten(&outputs).len(), 3);
     let view = world.node.view();
     assert_eq!((view.entries.len(), view.neighbours), (0, vec![world.neighbour()]));
 }
@@ -165,12 +165,12 @@ fn denying_an_introducer_removes_its_peers_and_resyncs() {
     assert_eq!(world.entry(&real).source, Source::Told(liar));
     world.advance(secs(10));
 
-    let effects = world.access(deny(&[liar]));
-    assert_eq!(forgotten(&effects), [(synthetic.id(), RemovalReason::Denied)]);
+    let outputs = world.access(deny(&[liar]));
+    assert_eq!(forgotten(&outputs), [(synthetic.id(), RemovalReason::Denied)]);
     let entry = world.entry(&real);
     assert_eq!((entry.introducer, entry.source), (real.id(), Source::Gossip));
     assert!(world.node.view().introducers.iter().all(|it| it.share.introducer != liar));
-    assert_eq!(asked_for_table(&effects), [world.neighbour()]);
+    assert_eq!(asked_for_table(&outputs), [world.neighbour()]);
 }
 
 #[test]
@@ -180,8 +180,8 @@ fn allowed_peer_outlives_its_denied_introducer() {
     world.told_by(liar, &mut friend);
     world.told_by(liar, &mut stranger);
     let neighbour = world.neighbour();
-    let effects = world.access(allow(&[friend.id(), neighbour]));
-    assert_eq!(forgotten(&effects), [(stranger.id(), RemovalReason::Denied)]);
+    let outputs = world.access(allow(&[friend.id(), neighbour]));
+    assert_eq!(forgotten(&outputs), [(stranger.id(), RemovalReason::Denied)]);
     assert_eq!(world.entry(&friend).introducer, friend.id());
 }
 
@@ -191,14 +191,14 @@ fn denied_peer_is_not_probed_and_its_answer_is_ignored() {
     let mut world = World::settled();
     world.meet(&mut peer);
     let dialled = world.run_for(secs(200));
-    assert!(dialled.iter().any(|(_, effect)| probed(std::slice::from_ref(effect)) == [peer.id()]));
+    assert!(dialled.iter().any(|(_, output)| probed(std::slice::from_ref(output)) == [peer.id()]));
     world.access(deny(&[peer.id()]));
     let answer = peer.announce(world.now);
     let answered = world.handle(Input::Probed { peer: peer.id(), answer: Ok(unverified(&answer)) });
     assert!(!world.has(&peer));
-    assert!(!answered.iter().any(|effect| matches!(effect, Output::Connect(_))));
+    assert!(!answered.iter().any(|output| matches!(output, Output::Connect(_))));
     let later = world.run_for(secs(600));
-    assert!(later.iter().all(|(_, effect)| probed(std::slice::from_ref(effect)).is_empty()));
+    assert!(later.iter().all(|(_, output)| probed(std::slice::from_ref(output)).is_empty()));
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn denied_lost_neighbour_is_not_redialled() {
         if is_denied {
             world.access(deny(&[peer.id()]));
         }
-        let later = world.run_for(secs(600)).into_iter().map(|(_, effect)| effect);
+        let later = world.run_for(secs(600)).into_iter().map(|(_, output)| output);
         probed(&later.collect::<Vec<_>>()).contains(&peer.id())
     };
     assert!(looked_for(false));
@@ -228,8 +228,8 @@ fn readmitted_peer_is_accepted_at_once() {
     world.hear(&announcement);
     assert!(!world.has(&peer));
     world.advance(secs(10));
-    let effects = world.access(AccessList::default());
-    assert_eq!(asked_for_table(&effects), [world.neighbour()], "others still know it");
+    let outputs = world.access(AccessList::default());
+    assert_eq!(asked_for_table(&outputs), [world.neighbour()], "others still know it");
     world.told(&announcement, secs(10));
     assert!(world.has(&peer));
     world.handle(Input::Synced { peer: world.neighbour(), end: SyncEnd::Complete });

@@ -22,8 +22,8 @@ const ANNOUNCE: u8 = 0;
 fn assert_refused(world: &mut World, message: &[u8], reason: Refusal) {
     let (size, refused, total) =
         (world.node.table_size(), world.refused(reason), world.n_refused());
-    let effects = world.gossip(message);
-    assert!(effects.is_empty(), "{effects:?}");
+    let outputs = world.gossip(message);
+    assert!(outputs.is_empty(), "{outputs:?}");
     assert_eq!(world.node.table_size(), size);
     assert_eq!(world.refused(reason), refused + 1, "not refused as {reason:?}");
     assert_eq!(world.n_refused(), total + 1);
@@ -55,8 +55,8 @@ fn signed_announcement_enters_the_table() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = peer.announce(world.now);
-    let effects = world.hear(&announcement);
-    let [Output::Learned { entry, is_new: true }] = &effects[..] else { panic!("{effects:?}") };
+    let outputs = world.hear(&announcement);
+    let [Output::Learned { entry, is_new: true }] = &outputs[..] else { panic!("{outputs:?}") };
     assert_eq!(entry.announcement, announcement);
     assert_eq!((entry.source, entry.verified), (Source::Gossip, None));
     assert_eq!(world.n_refused(), 0);
@@ -69,8 +69,8 @@ fn newer_announcement_replaces_older() {
     world.meet(&mut peer);
     world.advance(secs(5));
     let newer = peer.announce(world.now);
-    let effects = world.hear(&newer);
-    assert!(matches!(&effects[..], [Output::Learned { is_new: false, .. }]), "{effects:?}");
+    let outputs = world.hear(&newer);
+    assert!(matches!(&outputs[..], [Output::Learned { is_new: false, .. }]), "{outputs:?}");
     assert_eq!(world.entry(&peer).announcement, newer);
     assert_eq!(world.entry(&peer).heard.age(world.now.mono), secs(0));
 }
@@ -259,9 +259,9 @@ fn synced_entries_pass_the_same_checks() {
     ];
     for (announcement, reason) in cases {
         let n_recalls = usize::from(reason == Refusal::Expired);
-        let effects = world.told(&announcement, secs(0));
+        let outputs = world.told(&announcement, secs(0));
         // A recall is urgent, so a `GraftAll` precedes it.
-        assert_eq!((recalled(&effects).len(), effects.len()), (n_recalls, 2 * n_recalls));
+        assert_eq!((recalled(&outputs).len(), outputs.len()), (n_recalls, 2 * n_recalls));
         assert_eq!(world.refused(reason), 1);
     }
     assert_eq!(world.node.table_size(), 0);

@@ -91,10 +91,10 @@ fn sync_again(world: &mut World, wait: Duration) -> Vec<PublicKey> {
     world.handle(Input::Synced { peer, end: SyncEnd::Complete });
     world.advance(wait);
     world.node.syncs.want();
-    let effects = world.tick();
+    let outputs = world.tick();
     assert_eq!(world.node.syncs.source(), Some(peer));
     let is_sampled = |it: &PublicKey| world.node.audits.drawn(&peer).any(|drawn| drawn == it);
-    probed(&effects).into_iter().filter(is_sampled).collect()
+    probed(&outputs).into_iter().filter(is_sampled).collect()
 }
 
 #[test]

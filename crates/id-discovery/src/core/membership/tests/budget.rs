@@ -35,7 +35,7 @@ fn deliver(world: &mut World, seeds: std::ops::Range<u16>) -> usize {
 
 fn deliver_from(world: &mut World, from: PublicKey, seeds: std::ops::Range<u16>) -> usize {
     let new = announcements(world, seeds);
-    let is_new = |effect: &Output| matches!(effect, Output::Learned { is_new: true, .. });
+    let is_new = |output: &Output| matches!(output, Output::Learned { is_new: true, .. });
     new.iter().filter(|it| world.hear_from(from, it).iter().any(is_new)).count()
 }
 
@@ -183,7 +183,7 @@ fn own_announcements_stay_within_the_author_budget() {
     let mut other = World::settled();
     other.run_until(mine.now.mono);
     for step in 0_u16..4000 {
-        let mut effects = match step % 40 {
+        let mut outputs = match step % 40 {
             0 => mine.handle(Input::NeighbourUp(secret(step + 1).public())),
             n if n % 7 == 0 => {
                 let blob_count = u64::from(step);
@@ -191,9 +191,9 @@ fn own_announcements_stay_within_the_author_budget() {
             }
             _ => Vec::new(),
         };
-        effects.extend(mine.run_for(millis(97)).into_iter().map(|(_, effect)| effect));
+        outputs.extend(mine.run_for(millis(97)).into_iter().map(|(_, output)| output));
         other.run_until(mine.now.mono);
-        if !announced(&effects).is_empty() {
+        if !announced(&outputs).is_empty() {
             // The receiver is a different node, although the fixture gives both the same key.
             let mut as_peer =
                 Peer { interval_secs: mine.node.announcer.own().interval_secs, ..Peer::new(1) };
@@ -360,8 +360,8 @@ fn join_allowance_ends_after_three_tables() {
     let mut world = World::settled_with(|config| config.max_entries = SMALL);
     for _ in 0..3 {
         let mut done = world.handle(Input::Lagged);
-        done.extend(world.run_for(secs(2)).into_iter().map(|(_, effect)| effect));
-        let asked = done.into_iter().find_map(|effect| match effect {
+        done.extend(world.run_for(secs(2)).into_iter().map(|(_, output)| output));
+        let asked = done.into_iter().find_map(|output| match output {
             Output::SyncFrom(peer) => Some(peer),
             _ => None,
         });

@@ -3,7 +3,7 @@
 use id_proto::{Extensions, SignedAnnouncement, Tags, Watchers};
 
 use super::{
-    fixture::{Peer, World, effects_of, probed, secs},
+    fixture::{Peer, World, outputs_of, probed, secs},
     recalls::recalled,
 };
 use crate::core::interface::Input;
@@ -27,7 +27,7 @@ fn unwatched_peer_that_responds_stays_and_is_recalled_ever_less_often() {
         (judge(), Peer { interval_secs: 3600, ..Peer::new(1) }, 0);
     announce_unwatched(&mut world, &mut peer);
     for _ in 0..3600 {
-        if !recalled(&effects_of(world.run_for(secs(1)))).is_empty() {
+        if !recalled(&outputs_of(world.run_for(secs(1)))).is_empty() {
             n_recalls += 1;
             announce_unwatched(&mut world, &mut peer);
         }
@@ -45,9 +45,9 @@ fn invented_peers_are_removed_within_the_limits_on_dials() {
         // In a private network, dials do not wait for a budget, since the challenge would then
         // fail.
         let n_dials = if is_private { world.node.config.max_probes } else { 16 };
-        assert_eq!(probed(&effects_of(world.run_for(secs(10)))).len(), n_dials);
+        assert_eq!(probed(&outputs_of(world.run_for(secs(10)))).len(), n_dials);
         // Only a node of a private network redials unverified peers after their removal.
-        let n_redials = probed(&effects_of(world.run_for(secs(20)))).len();
+        let n_redials = probed(&outputs_of(world.run_for(secs(20)))).len();
         assert!(n_redials <= if is_private { 8 } else { 0 }, "{n_redials}");
         assert_eq!(world.node.table_size(), 0);
     }
@@ -60,12 +60,12 @@ fn challenge_does_not_rely_on_the_dial_of_an_earlier_one() {
     world.meet(&mut peer);
     world.handle(Input::NeighbourUp(peer.id()));
     world.silence(peer.id(), true);
-    assert_eq!(probed(&effects_of(world.run_for(secs(2)))), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(2)))), [peer.id()]);
     let restarted = world.meet(&mut peer);
     world.silence(peer.id(), true);
     world.run_for(secs(2));
     world.probe_fails(&peer);
-    assert_eq!(probed(&effects_of(world.run_for(secs(1)))), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(1)))), [peer.id()]);
     world.probe_answers(&peer, &restarted);
     world.run_for(secs(5));
     assert!(world.has(&peer));
@@ -79,7 +79,7 @@ fn node_that_keeps_stalling_postpones_its_challenges() {
         if second == 1 {
             announce_unwatched(&mut world, &mut Peer::new(1));
         }
-        assert!(recalled(&effects_of(world.run_for(secs(1)))).is_empty());
+        assert!(recalled(&outputs_of(world.run_for(secs(1)))).is_empty());
     }
-    assert_eq!(recalled(&effects_of(world.run_for(secs(6)))).len(), 1);
+    assert_eq!(recalled(&outputs_of(world.run_for(secs(6)))).len(), 1);
 }

@@ -7,7 +7,7 @@ use id_proto::{
     iroh_base::PublicKey,
 };
 
-use super::fixture::{Peer, World, announced, effects_of, forgotten, millis, probed, secs};
+use super::fixture::{Peer, World, announced, forgotten, millis, outputs_of, probed, secs};
 use crate::core::{
     interface::{Input, Output, TopicOutput},
     membership::{DialReason, MembershipConfig, Refusal, RemovalReason, SyncEnd},
@@ -54,8 +54,8 @@ fn network_with(n: u16, configure: impl FnOnce(&mut MembershipConfig)) -> (World
     (world, peers)
 }
 
-fn suspected(effects: &[Output]) -> Vec<PublicKey> {
-    let suspect = |effect: &Output| match effect {
+fn suspected(outputs: &[Output]) -> Vec<PublicKey> {
+    let suspect = |output: &Output| match output {
         Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
         {
             GossipMessage::Suspect(suspicion) => Some(suspicion.verify().unwrap().suspect),
@@ -63,7 +63,7 @@ fn suspected(effects: &[Output]) -> Vec<PublicKey> {
         },
         _ => None,
     };
-    effects.iter().filter_map(suspect).collect()
+    outputs.iter().filter_map(suspect).collect()
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn node_with_only_silent_neighbours_announces_only_to_refute() {
     let (mut world, mut peers) = network(2);
     let (me, neighbour) = (world.node.me, world.neighbour());
     world.silence(neighbour, true);
-    assert_eq!(announced(&effects_of(world.run_for(secs(40)))), []);
+    assert_eq!(announced(&outputs_of(world.run_for(secs(40)))), []);
     world.silence(neighbour, false);
     assert_eq!(announced(&world.tick()).len(), 1, "the withheld one");
     world.run_for(secs(1));
@@ -215,9 +215,9 @@ fn accuser_retracts_and_disregards_its_dial() {
     let slow = &peers[0];
     world.handle(Input::NeighbourUp(slow.id()));
     world.silence(slow.id(), true);
-    assert_eq!(probed(&effects_of(world.run_for(secs(1)))), [slow.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(1)))), [slow.id()]);
     let is_retraction =
-        |effect: &Output| matches!(effect, Output::In(_, TopicOutput::Broadcast(it)) if it[0] == 3);
+        |output: &Output| matches!(output, Output::In(_, TopicOutput::Broadcast(it)) if it[0] == 3);
     assert!(world.silence(slow.id(), false).iter().any(is_retraction));
     assert!(!world.node.peers.is_suspect(&slow.id()));
     assert_eq!(suspected(&world.probe_fails(slow)), []);
@@ -229,7 +229,7 @@ fn only_a_stall_that_may_cause_a_removal_is_followed_by_an_announcement() {
         let (mut world, _) = network(2);
         world.advance(secs(length));
         world.node.on_stall(secs(length), world.now);
-        assert_eq!(announced(&effects_of(world.run_for(secs(1)))).len(), n_announced);
+        assert_eq!(announced(&outputs_of(world.run_for(secs(1)))).len(), n_announced);
     }
 }
 
@@ -274,12 +274,12 @@ fn more_accusers_shorten_the_suspicion_timeout() {
             world.gossip(&accuser.suspect(&world, &dead));
         }
         let done = world.run_for(secs(90));
-        let gone = done.iter().find(|(_, effect)| matches!(effect, Output::Forgotten { .. }));
-        let is_dial = |(_, effect): &(_, Output)| matches!(effect, Output::Probe(_));
+        let gone = done.iter().find(|(_, output)| matches!(output, Output::Forgotten { .. }));
+        let is_dial = |(_, output): &(_, Output)| matches!(output, Output::Probe(_));
         assert_eq!(done.iter().any(is_dial), n == 1, "a single suspicion needs a failed dial");
         assert!(gone.is_some_and(|(at, _)| *at - start <= within), "{n}: {gone:?}");
         let expected = gone.map(|_| (dead.id(), RemovalReason::ProbeFailed));
-        assert_eq!(forgotten(&effects_of(done)), expected.into_iter().collect::<Vec<_>>());
+        assert_eq!(forgotten(&outputs_of(done)), expected.into_iter().collect::<Vec<_>>());
     }
 }
 
@@ -292,7 +292,7 @@ fn two_accusers_suffice_among_three_nodes() {
     world.silence(dead.id(), true);
     world.gossip(&peers[0].suspect(&world, &dead));
     assert_eq!(
-        forgotten(&effects_of(world.run_for(SOON))),
+        forgotten(&outputs_of(world.run_for(SOON))),
         [(dead.id(), RemovalReason::ProbeFailed)]
     );
 }
@@ -364,7 +364,7 @@ fn one_refutation_answers_many_suspicions() {
         world.advance(millis(10));
     }
     assert_eq!(announced(&said).len(), 1);
-    assert_eq!(announced(&effects_of(world.run_for(secs(2)))).len(), 1, "for all that followed");
+    assert_eq!(announced(&outputs_of(world.run_for(secs(2)))).len(), 1, "for all that followed");
 }
 
 #[test]
@@ -375,14 +375,14 @@ fn sole_accuser_removes_after_a_failed_dial() {
         world.handle(Input::NeighbourUp(peer.id()));
         world.silence(peer.id(), true);
     }
-    let asked = probed(&effects_of(world.run_for(secs(2))));
+    let asked = probed(&outputs_of(world.run_for(secs(2))));
     assert!(asked.contains(&dead.id()) && asked.contains(&alive.id()), "{asked:?}");
     assert!(forgotten(&world.probe_fails(dead)).is_empty(), "it may still refute");
     let answer = alive.clone().announce(world.now);
     world.probe_answers(alive, &answer);
     // Two suspects at once get more time.
-    assert!(forgotten(&effects_of(world.run_for(secs(2)))).is_empty());
-    let gone = forgotten(&effects_of(world.run_for(secs(1))));
+    assert!(forgotten(&outputs_of(world.run_for(secs(2)))).is_empty());
+    let gone = forgotten(&outputs_of(world.run_for(secs(1))));
     assert_eq!(gone, [(dead.id(), RemovalReason::ProbeFailed)]);
     world.run_for(secs(60));
     assert!(world.has(alive));
@@ -394,7 +394,7 @@ fn refutation_outweighs_a_failed_dial() {
     let mut alive = peers.remove(0);
     world.handle(Input::NeighbourUp(alive.id()));
     world.silence(alive.id(), true);
-    assert!(probed(&effects_of(world.run_for(secs(2)))).contains(&alive.id()));
+    assert!(probed(&outputs_of(world.run_for(secs(2)))).contains(&alive.id()));
     world.meet(&mut alive);
     // The refutation came at once, and the timeout fires late.
     world.advance(secs(4));
@@ -404,9 +404,9 @@ fn refutation_outweighs_a_failed_dial() {
 
 /// Runs for 13 s, in which the peer must be dialled, suspected and removed.
 fn assert_fails_challenge(world: &mut World, peer: &Peer) {
-    let effects = effects_of(world.run_for(secs(13)));
-    assert_eq!((probed(&effects), suspected(&effects)), (vec![peer.id()], vec![peer.id()]));
-    assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::ProbeFailed)]);
+    let outputs = outputs_of(world.run_for(secs(13)));
+    assert_eq!((probed(&outputs), suspected(&outputs)), (vec![peer.id()], vec![peer.id()]));
+    assert_eq!(forgotten(&outputs), [(peer.id(), RemovalReason::ProbeFailed)]);
 }
 
 #[test]
@@ -420,7 +420,7 @@ fn peer_that_a_source_without_digests_omits_is_challenged() {
         }
         world.handle(Input::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
         match is_recent {
-            true => assert_eq!(probed(&effects_of(world.run_for(secs(10)))), []),
+            true => assert_eq!(probed(&outputs_of(world.run_for(secs(10)))), []),
             false => assert_fails_challenge(&mut world, &peers[0]),
         }
     }
@@ -434,7 +434,7 @@ fn outdated_suspicion_starts_a_challenge() {
     let suspicions: Vec<_> = peers.iter_mut().map(|peer| peer.suspect(&world, &dead)).collect();
     world.meet(&mut dead);
     world.gossip(&suspicions[0]);
-    assert_eq!(probed(&effects_of(world.run_for(secs(5)))), [], "it has just spoken");
+    assert_eq!(probed(&outputs_of(world.run_for(secs(5)))), [], "it has just spoken");
     world.gossip(&suspicions[1]);
     assert_fails_challenge(&mut world, &dead);
 }
@@ -484,7 +484,7 @@ fn forgotten_neighbour_that_was_out_of_reach_is_not_redialled() {
         .for_each(|it| drop(world.handle(Input::NeighbourDown(it))));
     world.run_for(secs(10));
     world.node.forget(&peer, world.now);
-    assert_eq!(probed(&effects_of(world.run_for(secs(600)))), []);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(600)))), []);
 }
 
 #[test]

@@ -44,22 +44,22 @@ impl Clones {
         let now = at(self.now);
         let floor = floor_without_record(now.unix);
         let (mut node, _) = start(secret(0), config(), facts, floor, now);
-        let effects = node.handle(Input::NeighbourUp(neighbour()), now);
+        let outputs = node.handle(Input::NeighbourUp(neighbour()), now);
         self.nodes.push(node);
-        self.carry(self.nodes.len() - 1, effects);
+        self.carry(self.nodes.len() - 1, outputs);
     }
 
-    fn carry(&mut self, from: usize, effects: Vec<Output>) {
+    fn carry(&mut self, from: usize, outputs: Vec<Output>) {
         let newest = self.said.iter().map(|(.., it)| it.seq).max().unwrap_or_default();
-        let believed = announced(&effects).into_iter().filter(|it| it.seq > newest);
+        let believed = announced(&outputs).into_iter().filter(|it| it.seq > newest);
         self.said.extend(believed.map(|it| (from, self.now, it)));
-        for effect in effects {
-            let Output::In(_, TopicOutput::Broadcast(message)) = effect else { continue };
+        for output in outputs {
+            let Output::In(_, TopicOutput::Broadcast(message)) = output else { continue };
             for to in (0..self.nodes.len()).filter(|to| *to != from) {
                 let event = Input::Gossip { message: &message, from: neighbour() };
-                let effects = self.nodes[to].handle(event, at(self.now));
+                let outputs = self.nodes[to].handle(event, at(self.now));
                 self.nodes[to].check_invariants(at(self.now));
-                self.carry(to, effects);
+                self.carry(to, outputs);
             }
         }
     }
@@ -73,8 +73,8 @@ impl Clones {
                 break;
             }
             self.now = self.now.max(due);
-            let effects = self.nodes[node].handle(Input::Tick, at(self.now));
-            self.carry(node, effects);
+            let outputs = self.nodes[node].handle(Input::Tick, at(self.now));
+            self.carry(node, outputs);
         }
         self.now = end;
     }
@@ -167,8 +167,8 @@ fn yielding_node_resumes_when_the_other_is_gone() {
         twins.start(port(2));
         twins.run_for(secs(200));
         if says_goodbye {
-            let effects = twins.nodes[0].handle(Input::Leaving, at(twins.now));
-            twins.carry(0, effects);
+            let outputs = twins.nodes[0].handle(Input::Leaving, at(twins.now));
+            twins.carry(0, outputs);
         }
         twins.nodes.remove(0);
         let gone = twins.now;
@@ -185,10 +185,10 @@ fn yielding_node_sends_no_leave() {
     twins.run_for(secs(100));
     twins.start(port(2));
     twins.run_for(secs(200));
-    let effects = twins.nodes[1].handle(Input::Leaving, at(twins.now));
+    let outputs = twins.nodes[1].handle(Input::Leaving, at(twins.now));
     assert!(
-        !effects.iter().any(|effect| matches!(effect, Output::In(_, TopicOutput::Broadcast(_)))),
-        "{effects:?}"
+        !outputs.iter().any(|output| matches!(output, Output::In(_, TopicOutput::Broadcast(_)))),
+        "{outputs:?}"
     );
 }
 
@@ -241,8 +241,8 @@ fn announcement_of_an_earlier_run_is_overridden_once() {
     let mut world = World::settled();
     world.run_for(secs(10));
     assert!(last.seq > world.node.own_announcement().seq);
-    let effects = world.told(&last, secs(15));
-    let answers = announced(&effects);
+    let outputs = world.told(&last, secs(15));
+    let answers = announced(&outputs);
     assert_eq!(answers.len(), 1);
     assert!(answers[0].seq > last.seq);
     world.told(&last, secs(16));
@@ -258,8 +258,8 @@ fn forged_own_announcement_is_ignored() {
     let signed = SignedAnnouncement::sign(claims, &secret(0)).unwrap();
     let forged = forge::<PeerAnnouncement>(signed.bytes());
     for _ in 0..3 {
-        let effects = world.gossip(&gossip_message(0, &forged));
-        assert_eq!(announced(&effects), []);
+        let outputs = world.gossip(&gossip_message(0, &forged));
+        assert_eq!(announced(&outputs), []);
     }
     assert_eq!(world.node.view().knowledge.duplicate, None);
 }

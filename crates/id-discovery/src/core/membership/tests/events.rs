@@ -18,7 +18,7 @@ pub(super) fn told(world: &mut World) -> Vec<(&'static str, u16)> {
         PeerEvent::Back(entry) => ("back", who(&entry)),
         other => panic!("{other:?}"),
     };
-    world.take_effects();
+    world.take_outputs();
     world.events.drain(..).map(name).collect()
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use id_client::FailKind;
 use id_proto::{Network, PeerState};
 
-use super::fixture::{Peer, World, effects_of, forgotten, millis, probed, secret, secs};
+use super::fixture::{Peer, World, forgotten, millis, outputs_of, probed, secret, secs};
 use crate::core::{
     interface::Input,
     membership::{Refusal, RemovalReason},
@@ -16,8 +16,8 @@ fn probing() -> (World, Peer) {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    let effects = effects_of(world.run_for(secs(181)));
-    assert_eq!(probed(&effects), [peer.id()]);
+    let outputs = outputs_of(world.run_for(secs(181)));
+    assert_eq!(probed(&outputs), [peer.id()]);
     (world, peer)
 }
 
@@ -42,7 +42,7 @@ fn stale_peer_is_probed_before_removal() {
     let done = world.run_for(secs(600));
     let probes: Vec<_> = done
         .iter()
-        .filter(|(_, effect)| !probed(std::slice::from_ref(effect)).is_empty())
+        .filter(|(_, output)| !probed(std::slice::from_ref(output)).is_empty())
         .map(|(at, _)| *at)
         .collect();
     assert!(probes[0] > heard + secs(120), "{probes:?}");
@@ -54,8 +54,8 @@ fn stale_peer_is_probed_before_removal() {
 fn failed_probe_removes_and_leaves_a_tombstone() {
     let (mut world, mut peer) = probing();
     let last = world.entry(&peer).announcement.clone();
-    let effects = world.probe_fails(&peer);
-    assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::ProbeFailed)]);
+    let outputs = world.probe_fails(&peer);
+    assert_eq!(forgotten(&outputs), [(peer.id(), RemovalReason::ProbeFailed)]);
     world.hear(&last);
     assert_eq!(world.refused(Refusal::Departed), 1, "a replay doesn't bring it back");
     world.meet(&mut peer);
@@ -69,7 +69,7 @@ fn unchanged_answer_keeps_the_peer() {
     let entry = world.entry(&peer);
     assert_eq!(entry.verified, Some(world.now.mono));
     assert!(!entry.is_stale(world.now.mono + secs(120)));
-    assert!(probed(&effects_of(world.run_for(secs(119)))).is_empty());
+    assert!(probed(&outputs_of(world.run_for(secs(119)))).is_empty());
 }
 
 #[test]
@@ -96,16 +96,16 @@ fn answer_from_another_network_removes_the_peer() {
     let (mut world, mut peer) = probing();
     peer.network = Network::derive("another", "secret").unwrap();
     let elsewhere = peer.announce(world.now);
-    let effects = world.probe_answers(&peer, &elsewhere);
-    assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::ProbeFailed)]);
+    let outputs = world.probe_answers(&peer, &elsewhere);
+    assert_eq!(forgotten(&outputs), [(peer.id(), RemovalReason::ProbeFailed)]);
 }
 
 #[test]
 fn answer_with_another_id_is_a_failure() {
     let (mut world, peer) = probing();
     let other = Peer::new(2).announce(world.now);
-    let effects = world.probe_answers(&peer, &other);
-    assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::ProbeFailed)]);
+    let outputs = world.probe_answers(&peer, &other);
+    assert_eq!(forgotten(&outputs), [(peer.id(), RemovalReason::ProbeFailed)]);
     assert_eq!(world.node.table_size(), 0);
 }
 
@@ -117,7 +117,7 @@ fn announcement_during_a_failing_probe_keeps_the_peer() {
     assert!(world.probe_fails(&peer).is_empty());
     assert!(world.has(&peer));
     // Later it falls silent again, and is probed again.
-    assert_eq!(probed(&effects_of(world.run_for(secs(181)))), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(181)))), [peer.id()]);
     world.probe_fails(&peer);
     assert!(!world.has(&peer));
 }
@@ -149,7 +149,7 @@ fn isolated_node_expires_no_peers() {
     world.meet(&mut peer);
     world.handle(Input::NeighbourDown(world.neighbour()));
     assert!(world.node.is_isolated() && world.node.view().isolated);
-    assert!(probed(&effects_of(world.run_for(secs(24 * 3600)))).is_empty());
+    assert!(probed(&outputs_of(world.run_for(secs(24 * 3600)))).is_empty());
     assert!(world.has(&peer));
 }
 
@@ -161,7 +161,7 @@ fn expiry_resumes_after_isolation() {
     world.handle(Input::NeighbourDown(world.neighbour()));
     world.run_for(secs(3600));
     world.handle(Input::NeighbourUp(world.neighbour()));
-    assert_eq!(probed(&effects_of(world.run_for(secs(60)))), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(60)))), [peer.id()]);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn node_without_gossip_still_probes() {
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
     assert!(!world.node.is_isolated());
-    assert_eq!(probed(&effects_of(world.run_for(secs(181)))), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(181)))), [peer.id()]);
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn queued_probe_starts_when_a_slot_frees() {
     peers.iter_mut().for_each(|peer| {
         world.meet(peer);
     });
-    let mut in_flight = probed(&effects_of(world.run_for(secs(181))));
+    let mut in_flight = probed(&outputs_of(world.run_for(secs(181))));
     assert_eq!(in_flight.len(), 2);
     for _ in 0..5 {
         let event = Input::Probed { peer: in_flight.remove(0), answer: Err(FailKind::Timeout) };
@@ -233,11 +233,11 @@ fn peer_heard_while_queued_is_not_probed() {
     peers.iter_mut().for_each(|peer| {
         world.meet(peer);
     });
-    let first = probed(&effects_of(world.run_for(secs(181))));
+    let first = probed(&outputs_of(world.run_for(secs(181))));
     let waiting = peers.iter_mut().find(|peer| peer.id() != first[0]).unwrap();
     world.meet(waiting);
-    let effects = world.handle(Input::Probed { peer: first[0], answer: Err(FailKind::Timeout) });
-    assert!(probed(&effects).is_empty());
+    let outputs = world.handle(Input::Probed { peer: first[0], answer: Err(FailKind::Timeout) });
+    assert!(probed(&outputs).is_empty());
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn lost_probe_result_frees_its_slot_eventually() {
     let mut world = World::settled_with(|config| config.max_probes = 1);
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    let probes = probed(&effects_of(world.run_for(secs(400))));
+    let probes = probed(&outputs_of(world.run_for(secs(400))));
     assert!(probes.len() > 1, "{probes:?}");
     world.probe_fails(&peer);
     assert!(!world.has(&peer));
@@ -258,11 +258,11 @@ fn abandoned_slot_is_reused_at_once() {
     peers.iter_mut().for_each(|peer| {
         world.meet(peer);
     });
-    let first = probed(&effects_of(world.run_for(secs(181))))[0];
+    let first = probed(&outputs_of(world.run_for(secs(181))))[0];
     // This delay makes the next probe time out between two sweeps.
     world.run_for(secs(30));
-    let effects = world.handle(Input::Probed { peer: first, answer: Err(FailKind::Timeout) });
-    let second = probed(&effects)[0];
+    let outputs = world.handle(Input::Probed { peer: first, answer: Err(FailKind::Timeout) });
+    let second = probed(&outputs)[0];
     world.advance(secs(59));
     assert!(probed(&world.tick()).is_empty());
     world.advance(secs(1));
@@ -275,7 +275,7 @@ fn staleness_follows_the_peers_own_interval() {
     let mut world = World::settled_with(|config| config.announce_interval = secs(3600));
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    assert_eq!(probed(&effects_of(world.run_for(secs(181)))), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(181)))), [peer.id()]);
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn wall_clock_jump_expires_no_peers() {
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
     world.now.unix += secs(1_000_000);
-    assert!(probed(&effects_of(world.run_for(secs(119)))).is_empty());
+    assert!(probed(&outputs_of(world.run_for(secs(119)))).is_empty());
     world.now.unix -= secs(2_000_000);
     assert!(probed(&world.tick()).is_empty());
     assert!(world.node.next_deadline() < world.now.mono + secs(60));

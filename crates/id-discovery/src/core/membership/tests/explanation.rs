@@ -9,7 +9,7 @@ use id_proto::{
 };
 
 use super::fixture::{
-    Peer, VERIFY_GAP, World, effects_of, forge, gossip_message, probed, secret, secs,
+    Peer, VERIFY_GAP, World, forge, gossip_message, outputs_of, probed, secret, secs,
 };
 use crate::core::{
     interface::Input,
@@ -157,7 +157,7 @@ fn verification_is_shown_before_during_and_after() {
     let (mut world, peer, announcement) = verifying();
     let (after, why) = next_dial(&mut world, peer.id()).unwrap();
     assert_eq!((after, &*why), (60 * VERIFY_GAP, "verify"));
-    assert_eq!(probed(&effects_of(world.run_for(after))), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(after))), [peer.id()]);
     let in_flight = Some((Duration::ZERO, "under_way".to_owned()));
     assert_eq!(next_dial(&mut world, peer.id()), in_flight);
     world.advance(secs(10));
@@ -192,9 +192,9 @@ fn probe_starts_at_the_predicted_time() {
     world.meet(&mut peer);
     let (after, why) = next_dial(&mut world, peer.id()).unwrap();
     assert_eq!(why, "silent");
-    let before = effects_of(world.run_for(after - Duration::from_millis(1)));
+    let before = outputs_of(world.run_for(after - Duration::from_millis(1)));
     assert!(!probed(&before).contains(&peer.id()));
-    let then = effects_of(world.run_for(Duration::from_millis(1)));
+    let then = outputs_of(world.run_for(Duration::from_millis(1)));
     assert!(probed(&then).contains(&peer.id()));
 }
 
@@ -211,7 +211,7 @@ fn isolated_node_predicts_no_dials() {
 #[test]
 fn answer_from_another_network_is_shown() {
     let (mut world, peer, _) = verifying();
-    effects_of(world.run_for(secs(1)));
+    outputs_of(world.run_for(secs(1)));
     let mut elsewhere = peer.clone();
     elsewhere.network = Network::derive("elsewhere", "secret").unwrap();
     let answer = elsewhere.announce(world.now);
@@ -246,7 +246,7 @@ fn lost_peer_is_shown_until_abandoned() {
     let announcement = world.meet(&mut peer);
     world.probe_answers(&peer, &announcement);
     while world.has(&peer) {
-        if probed(&effects_of(world.run_for(secs(1)))).contains(&peer.id()) {
+        if probed(&outputs_of(world.run_for(secs(1)))).contains(&peer.id()) {
             world.probe_fails(&peer);
         }
     }
@@ -261,7 +261,7 @@ fn lost_peer_is_shown_until_abandoned() {
     let next = shown.next_dial.unwrap();
     assert_eq!(next.why.as_str(), "lost");
 
-    effects_of(world.run_for(next.after));
+    outputs_of(world.run_for(next.after));
     assert_eq!(next_dial(&mut world, peer.id()).unwrap().1, "under_way");
     let refused = Input::Probed { peer: peer.id(), answer: Err(FailKind::Refused) };
     world.handle(refused);

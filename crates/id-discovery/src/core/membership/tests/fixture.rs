@@ -155,7 +155,7 @@ const LARGE: usize = 256;
 pub(super) struct World {
     pub(super) node: Membership,
     pub(super) now: Now,
-    /// The effects of the start.
+    /// The outputs of the start.
     pub(super) first: Vec<Output>,
     n_events: usize,
     /// The peer events of the last input.
@@ -205,12 +205,12 @@ impl World {
         self.node.out.outputs.retain(|it| !matches!(it, Output::Emit(_)));
         self.events.clear();
         self.node.take(input, self.now);
-        let effects = self.take_effects();
+        let outputs = self.take_outputs();
         self.n_events += 1;
         if self.node.table_size() <= LARGE || self.n_events.is_multiple_of(LARGE) {
             self.node.check_invariants(self.now);
         }
-        effects
+        outputs
     }
 
     /// Reports that a neighbour has fallen silent or recovered.
@@ -218,32 +218,32 @@ impl World {
         let (silent, recovered) =
             if is_silent { (vec![peer], vec![]) } else { (vec![], vec![peer]) };
         self.node.on_findings(&Findings { silent, recovered, pings: Vec::new() }, self.now);
-        self.take_effects()
+        self.take_outputs()
     }
 
     /// Takes the node's outputs, and moves the peer events among them to [`Self::events`].
-    pub(super) fn take_effects(&mut self) -> Vec<Output> {
-        let mut effects = Vec::new();
+    pub(super) fn take_outputs(&mut self) -> Vec<Output> {
+        let mut outputs = Vec::new();
         for output in self.node.take_outputs() {
             match output {
                 Output::Emit(event) => self.events.push(event),
-                output => effects.push(output),
+                output => outputs.push(output),
             }
         }
-        effects
+        outputs
     }
 
     pub(super) fn tick(&mut self) -> Vec<Output> {
         self.handle(Input::Tick)
     }
 
-    /// Advances to `mono`, with a tick at every deadline. Returns the effects and their times.
+    /// Advances to `mono`, with a tick at every deadline. Returns the outputs and their times.
     pub(super) fn run_until(&mut self, mono: Duration) -> Vec<(Duration, Output)> {
         let mut done = Vec::new();
         while self.node.next_deadline() <= mono {
             let wait = self.node.next_deadline().saturating_sub(self.now.mono);
             self.advance(wait);
-            done.extend(self.tick().into_iter().map(|effect| (self.now.mono, effect)));
+            done.extend(self.tick().into_iter().map(|output| (self.now.mono, output)));
         }
         self.advance(mono.saturating_sub(self.now.mono));
         done
@@ -321,33 +321,33 @@ impl World {
     }
 }
 
-pub(super) fn probed(effects: &[Output]) -> Vec<PublicKey> {
-    let probe = |effect: &Output| match effect {
+pub(super) fn probed(outputs: &[Output]) -> Vec<PublicKey> {
+    let probe = |output: &Output| match output {
         Output::Probe(addr) => Some(addr.id),
         _ => None,
     };
-    effects.iter().filter_map(probe).collect()
+    outputs.iter().filter_map(probe).collect()
 }
 
-pub(super) fn asked_for_table(effects: &[Output]) -> Vec<PublicKey> {
-    let sync = |effect: &Output| match effect {
+pub(super) fn asked_for_table(outputs: &[Output]) -> Vec<PublicKey> {
+    let sync = |output: &Output| match output {
         Output::SyncFrom(peer) => Some(*peer),
         _ => None,
     };
-    effects.iter().filter_map(sync).collect()
+    outputs.iter().filter_map(sync).collect()
 }
 
-pub(super) fn forgotten(effects: &[Output]) -> Vec<(PublicKey, RemovalReason)> {
-    let forgotten = |effect: &Output| match effect {
+pub(super) fn forgotten(outputs: &[Output]) -> Vec<(PublicKey, RemovalReason)> {
+    let forgotten = |output: &Output| match output {
         Output::Forgotten { peer, reason } => Some((*peer, *reason)),
         _ => None,
     };
-    effects.iter().filter_map(forgotten).collect()
+    outputs.iter().filter_map(forgotten).collect()
 }
 
 /// Returns the broadcast announcements.
-pub(super) fn announced(effects: &[Output]) -> Vec<PeerAnnouncement> {
-    let announcement = |effect: &Output| match effect {
+pub(super) fn announced(outputs: &[Output]) -> Vec<PeerAnnouncement> {
+    let announcement = |output: &Output| match output {
         Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
         {
             GossipMessage::Announce(announcement) => Some(announcement.claimed().clone()),
@@ -355,9 +355,9 @@ pub(super) fn announced(effects: &[Output]) -> Vec<PeerAnnouncement> {
         },
         _ => None,
     };
-    effects.iter().filter_map(announcement).collect()
+    outputs.iter().filter_map(announcement).collect()
 }
 
-pub(super) fn effects_of(done: Vec<(Duration, Output)>) -> Vec<Output> {
-    done.into_iter().map(|(_, effect)| effect).collect()
+pub(super) fn outputs_of(done: Vec<(Duration, Output)>) -> Vec<Output> {
+    done.into_iter().map(|(_, output)| output).collect()
 }

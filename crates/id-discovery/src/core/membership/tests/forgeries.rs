@@ -38,8 +38,8 @@ fn counted(world: &World) -> (u64, u64) {
     (world.refused(Refusal::BadSignature), world.refused(Refusal::SignatureBudget))
 }
 
-fn is_learned(effects: &[Output]) -> bool {
-    effects.iter().any(|effect| matches!(effect, Output::Learned { .. }))
+fn is_learned(outputs: &[Output]) -> bool {
+    outputs.iter().any(|output| matches!(output, Output::Learned { .. }))
 }
 
 /// Returns a sync entry that is signed with another key.
@@ -204,7 +204,7 @@ fn peer_silenced_by_a_flood_is_probed() {
         flood(&mut world, from, &mut peer, KNOWN);
         assert!(!is_learned(&world.hear(&peer.announce(world.now))));
         let done = world.run_for(secs(10));
-        probes.extend(super::fixture::probed(&super::fixture::effects_of(done)));
+        probes.extend(super::fixture::probed(&super::fixture::outputs_of(done)));
         if !probes.is_empty() {
             break;
         }

@@ -8,7 +8,7 @@ use id_proto::{
     limits::{MAX_CLOCK_SKEW, MAX_SIGNED_LEN},
 };
 
-use super::fixture::{Peer, VERIFY_GAP, World, effects_of, forge, forgotten, probed, secret, secs};
+use super::fixture::{Peer, VERIFY_GAP, World, forge, forgotten, outputs_of, probed, secret, secs};
 use crate::core::{
     AccessList,
     interface::{Input, Output, TopicOutput},
@@ -39,14 +39,14 @@ fn settled_with(configure: impl FnOnce(&mut MembershipConfig)) -> World {
 
 impl World {
     fn import_by(&mut self, by: PublicKey, signed: &[u8]) -> (Verdict, Vec<Output>) {
-        let effects = self.handle(Input::Handed { signed, by });
-        let judged = effects.iter().filter_map(|effect| match effect {
+        let outputs = self.handle(Input::Handed { signed, by });
+        let judged = outputs.iter().filter_map(|output| match output {
             Output::Judged(verdict) => Some(*verdict),
             _ => None,
         });
         let judged: Vec<_> = judged.collect();
         let [verdict] = judged[..] else { panic!("judged once: {judged:?}") };
-        (verdict, effects)
+        (verdict, outputs)
     }
 
     fn import(&mut self, announcement: &SignedAnnouncement) -> Verdict {
@@ -67,15 +67,15 @@ fn n(verdicts: &[Verdict], which: Verdict) -> usize {
 fn import_is_accepted_with_the_operator_as_source() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let announcement = peer.announce(world.now);
-    let (verdict, effects) = world.import_by(operator(), announcement.bytes());
+    let (verdict, outputs) = world.import_by(operator(), announcement.bytes());
     assert_eq!(verdict, New);
-    assert!(effects.iter().any(|effect| matches!(effect, Output::Learned { is_new: true, .. })));
+    assert!(outputs.iter().any(|output| matches!(output, Output::Learned { is_new: true, .. })));
     let entry = world.entry(&peer);
     assert_eq!(entry.announcement, announcement);
     assert_eq!((entry.source, entry.introducer), (Source::Told(operator()), operator()));
     assert_eq!(entry.verified, None, "nobody's word verifies anybody");
     assert!(
-        !effects.iter().any(|effect| matches!(effect, Output::In(_, TopicOutput::Broadcast(_)))),
+        !outputs.iter().any(|output| matches!(output, Output::In(_, TopicOutput::Broadcast(_)))),
         "nor is it spread"
     );
     assert_eq!((world.node.out.stats.believed, world.n_refused()), (1, 0));
@@ -128,8 +128,8 @@ fn import_passes_the_usual_checks() {
     ];
     for (what, signed, refusal) in &cases {
         let before = world.refused(*refusal);
-        let (verdict, effects) = world.import_by(operator(), signed);
-        assert_eq!((verdict, effects.len()), (Refused(*refusal), 1), "{what}");
+        let (verdict, outputs) = world.import_by(operator(), signed);
+        assert_eq!((verdict, outputs.len()), (Refused(*refusal), 1), "{what}");
         assert_eq!(world.refused(*refusal), before + 1, "{what}");
     }
     assert_eq!(world.n_refused() as usize, cases.len());
@@ -191,8 +191,8 @@ fn imports_are_removed_on_denial_but_not_on_demotion() {
     world.handle(Input::AccessChanged(Arc::new(AccessList::default())));
     assert!(world.has(&peer));
     let denied = AccessList { deny: [operator()].into(), ..AccessList::default() };
-    let effects = world.handle(Input::AccessChanged(Arc::new(denied)));
-    assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::Denied)]);
+    let outputs = world.handle(Input::AccessChanged(Arc::new(denied)));
+    assert_eq!(forgotten(&outputs), [(peer.id(), RemovalReason::Denied)]);
 }
 
 /// The quota is a sixteenth of 2,048, plus a burst of 64. The join allowance does not apply.
@@ -248,9 +248,9 @@ fn imported_peer_is_verified() {
         .map(|addr| TransportAddr::Ip(addr.parse().unwrap()))
         .to_vec();
     assert_eq!(world.import(&peer.sign(draft)), New);
-    let effects = effects_of(world.run_for(secs(60)));
-    assert!(probed(&effects).contains(&peer.id()));
-    let dials = effects.iter().filter_map(|effect| match effect {
+    let outputs = outputs_of(world.run_for(secs(60)));
+    assert!(probed(&outputs).contains(&peer.id()));
+    let dials = outputs.iter().filter_map(|output| match output {
         Output::Probe(addr) => Some(addr.addrs.len()),
         _ => None,
     });

@@ -29,8 +29,8 @@ fn leave_removes_at_once() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    let effects = world.hear_leave(&peer.leave(world.now));
-    assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::Left)]);
+    let outputs = world.hear_leave(&peer.leave(world.now));
+    assert_eq!(forgotten(&outputs), [(peer.id(), RemovalReason::Left)]);
     assert!(!world.has(&peer));
     assert_eq!(world.node.out.stats.removed(RemovalReason::Left), 1);
 }
@@ -149,18 +149,18 @@ fn tombstone_outlasts_replays_at_any_interval() {
 #[test]
 fn leaving_node_sends_a_leave_and_stops_announcing() {
     let mut world = World::settled();
-    let effects = world.handle(Input::Leaving);
-    let said = effects.iter().find_map(|effect| match effect {
+    let outputs = world.handle(Input::Leaving);
+    let said = outputs.iter().find_map(|output| match output {
         Output::In(_, TopicOutput::Broadcast(bytes)) => GossipMessage::decode(bytes).ok(),
         _ => None,
     });
-    let Some(GossipMessage::Leave(leave)) = said else { panic!("{effects:?}") };
+    let Some(GossipMessage::Leave(leave)) = said else { panic!("{outputs:?}") };
     let leave = leave.verify().unwrap();
     assert_eq!(leave.node_id, secret(0).public());
     assert!(leave.seq > world.node.announcer.own().seq);
 
     world.handle(Input::NeighbourUp(secret(5).public()));
-    let later: Vec<_> = world.run_for(secs(3600)).into_iter().map(|(_, effect)| effect).collect();
+    let later: Vec<_> = world.run_for(secs(3600)).into_iter().map(|(_, output)| output).collect();
     assert!(announced(&later).is_empty());
 }
 
@@ -169,8 +169,8 @@ fn leave_during_a_probe_is_final() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = world.meet(&mut peer);
-    let effects: Vec<_> = world.run_for(secs(200)).into_iter().map(|(_, effect)| effect).collect();
-    assert_eq!(probed(&effects), [peer.id()]);
+    let outputs: Vec<_> = world.run_for(secs(200)).into_iter().map(|(_, output)| output).collect();
+    assert_eq!(probed(&outputs), [peer.id()]);
     world.hear_leave(&peer.leave(world.now));
     world.probe_answers(&peer, &announcement);
     assert!(!world.has(&peer));

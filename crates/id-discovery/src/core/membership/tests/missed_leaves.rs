@@ -4,7 +4,7 @@ use id_proto::{Leave, PeerState};
 
 use super::{
     events::told,
-    fixture::{Peer, World, effects_of, forge, gossip_message, secs},
+    fixture::{Peer, World, forge, gossip_message, outputs_of, secs},
 };
 use crate::core::membership::Removal;
 
@@ -26,7 +26,7 @@ fn leave_of_any_age_explains_a_lost_peer_once() {
     for delay in [1, 7200] {
         let (mut world, mut peer) = with_lost();
         let leave = peer.leave(world.now);
-        effects_of(world.run_for(secs(delay)));
+        outputs_of(world.run_for(secs(delay)));
         world.hear_leave(&leave);
         assert_eq!(
             (told(&mut world), state(&mut world, &peer)),

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use id_client::FailKind;
 use id_proto::iroh_base::PublicKey;
 
-use super::fixture::{Peer, World, announced, asked_for_table, effects_of, probed, secs};
+use super::fixture::{Peer, World, announced, asked_for_table, outputs_of, probed, secs};
 use crate::core::{
     interface::{Input, Output},
     membership::{DialReason, SyncEnd, peers::MAX_LOST},
@@ -13,12 +13,12 @@ use crate::core::{
     timings::RECONNECT,
 };
 
-fn joined(effects: &[Output]) -> Vec<PublicKey> {
-    let join = |effect: &Output| match effect {
+fn joined(outputs: &[Output]) -> Vec<PublicKey> {
+    let join = |output: &Output| match output {
         Output::Connect(peer) => Some(*peer),
         _ => None,
     };
-    effects.iter().filter_map(join).collect()
+    outputs.iter().filter_map(join).collect()
 }
 
 /// Returns a settled node and its second neighbour, which has fallen silent and disconnected.
@@ -35,7 +35,7 @@ fn with_lost_neighbour() -> (World, Peer) {
 fn until_dialled(world: &mut World, peer: &Peer) -> Duration {
     let start = world.now.mono;
     while world.now.mono < start + secs(300) {
-        if probed(&effects_of(world.run_for(secs(1)))) == [peer.id()] {
+        if probed(&outputs_of(world.run_for(secs(1)))) == [peer.id()] {
             return world.now.mono - start;
         }
     }
@@ -45,7 +45,7 @@ fn until_dialled(world: &mut World, peer: &Peer) -> Duration {
 #[test]
 fn lost_neighbour_is_dialled_once_overdue() {
     let (mut world, peer) = with_lost_neighbour();
-    assert!(probed(&effects_of(world.run_for(secs(45)))).is_empty());
+    assert!(probed(&outputs_of(world.run_for(secs(45)))).is_empty());
     let waited = until_dialled(&mut world, &peer);
     assert!(waited <= secs(60), "{waited:?}");
 }
@@ -54,7 +54,7 @@ fn lost_neighbour_is_dialled_once_overdue() {
 fn former_neighbour_that_is_heard_is_not_dialled() {
     let (mut world, mut peer) = with_lost_neighbour();
     for _ in 0..60 {
-        assert!(probed(&effects_of(world.run_for(secs(30)))).is_empty());
+        assert!(probed(&outputs_of(world.run_for(secs(30)))).is_empty());
         world.meet(&mut peer);
     }
 }
@@ -63,7 +63,7 @@ fn former_neighbour_that_is_heard_is_not_dialled() {
 fn neighbour_that_left_is_not_dialled() {
     let (mut world, mut peer) = with_lost_neighbour();
     world.hear_leave(&peer.leave(world.now));
-    assert!(probed(&effects_of(world.run_for(secs(3600)))).is_empty());
+    assert!(probed(&outputs_of(world.run_for(secs(3600)))).is_empty());
 }
 
 #[test]
@@ -72,8 +72,8 @@ fn peer_that_left_is_dialled_for_minutes_while_another_is_lost() {
     let announcement = world.meet(&mut peer);
     world.probe_answers(&peer, &announcement);
     world.hear_leave(&peer.leave(world.now));
-    assert!(probed(&effects_of(world.run_for(secs(360)))).contains(&peer.id()));
-    assert!(!probed(&effects_of(world.run_for(secs(3600)))).contains(&peer.id()));
+    assert!(probed(&outputs_of(world.run_for(secs(360)))).contains(&peer.id()));
+    assert!(!probed(&outputs_of(world.run_for(secs(3600)))).contains(&peer.id()));
 }
 
 #[test]
@@ -82,8 +82,8 @@ fn answering_lost_peer_is_joined_and_synced() {
     until_dialled(&mut world, &peer);
     let answer = peer.announce(world.now);
     assert_eq!(joined(&world.probe_answers(&peer, &answer)), [peer.id()]);
-    let effects = world.handle(Input::NeighbourUp(peer.id()));
-    assert_eq!(asked_for_table(&effects), [peer.id()], "although it is in our table");
+    let outputs = world.handle(Input::NeighbourUp(peer.id()));
+    assert_eq!(asked_for_table(&outputs), [peer.id()], "although it is in our table");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn peer_removed_as_dead_is_redialled() {
     let mut peer = Peer::new(1);
     let announcement = world.meet(&mut peer);
     world.probe_answers(&peer, &announcement);
-    assert_eq!(probed(&effects_of(world.run_for(secs(181)))), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(181)))), [peer.id()]);
     world.probe_fails(&peer);
     assert!(!world.has(&peer));
     until_dialled(&mut world, &peer);
@@ -113,9 +113,9 @@ fn unverified_dead_peer_is_not_redialled() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
-    assert_eq!(probed(&effects_of(world.run_for(secs(181)))), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(181)))), [peer.id()]);
     world.probe_fails(&peer);
-    assert!(probed(&effects_of(world.run_for(secs(86_400)))).is_empty());
+    assert!(probed(&outputs_of(world.run_for(secs(86_400)))).is_empty());
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn returned_peers_table_is_rebroadcast() {
     world.handle(Input::NeighbourUp(peer.id()));
     let mut newcomer = Peer::new(2);
     let news = newcomer.announce(world.now);
-    let tell = |world: &mut World, news| effects_of_sync_entry(world, &peer, news);
+    let tell = |world: &mut World, news| outputs_of_sync_entry(world, &peer, news);
     let passed_on = announced(&tell(&mut world, &news));
     assert_eq!(passed_on.iter().map(|it| it.node_id).collect::<Vec<_>>(), [newcomer.id()]);
     // Peers that are heard anyway are not rebroadcast, nor are any after the sync has ended.
@@ -138,7 +138,7 @@ fn returned_peers_table_is_rebroadcast() {
     assert!(announced(&tell(&mut world, &another)).is_empty());
 }
 
-fn effects_of_sync_entry(
+fn outputs_of_sync_entry(
     world: &mut World,
     by: &Peer,
     announcement: &id_proto::SignedAnnouncement,
@@ -173,8 +173,8 @@ fn lost_peers_are_dialled_in_turn_at_a_bounded_rate() {
     let mut last: Option<Duration> = None;
     let end = world.now.mono + secs(119);
     while world.now.mono < end {
-        for (at, effect) in world.run_for(secs(1)) {
-            for peer in probed(&[effect]) {
+        for (at, output) in world.run_for(secs(1)) {
+            for peer in probed(&[output]) {
                 assert!(last.is_none_or(|last| at >= last + RECONNECT.redial_gap / 4), "too soon");
                 last = Some(at);
                 asked.push(peer);
@@ -192,7 +192,7 @@ fn lost_peers_are_dialled_in_turn_at_a_bounded_rate() {
 fn failed_dials(world: &mut World, time: Duration) -> Vec<(PublicKey, Option<Duration>)> {
     let (end, mut dials) = (world.now.mono + time, Vec::new());
     while world.now.mono < end {
-        for peer in probed(&effects_of(world.run_for(secs(1)))) {
+        for peer in probed(&outputs_of(world.run_for(secs(1)))) {
             dials.push((peer, world.node.dial_timeout(&peer)));
             world.handle(Input::Probed { peer, answer: Err(FailKind::Timeout) });
         }
@@ -215,7 +215,7 @@ fn repeated_dials_of_a_named_peer_replace_its_redials() {
     failed_dials(&mut world, secs(600));
     for _ in 0..20 {
         world.node.redial(peer.id().into(), DialReason::Named, true, world.now.mono);
-        assert_eq!(probed(&world.take_effects()), [peer.id()]);
+        assert_eq!(probed(&world.take_outputs()), [peer.id()]);
         world.handle(Input::Probed { peer: peer.id(), answer: Err(FailKind::Timeout) });
         assert_eq!(failed_dials(&mut world, secs(30)), []);
     }
@@ -256,7 +256,7 @@ fn lost_peer_is_eventually_abandoned() {
     while world.now.mono < RECONNECT.lost_for + secs(3600) {
         // One dial at a time: each ends before the next starts.
         let next = world.node.next_deadline();
-        for peer in probed(&effects_of(world.run_until(next))) {
+        for peer in probed(&outputs_of(world.run_until(next))) {
             dials.push(world.now.mono);
             world.handle(Input::Probed { peer, answer: Err(FailKind::Timeout) });
         }
@@ -297,7 +297,7 @@ fn healer_is_off_without_gossip() {
     world.meet(&mut peer);
     world.run_for(secs(181));
     world.probe_fails(&peer);
-    assert!(probed(&effects_of(world.run_for(secs(3600)))).is_empty());
+    assert!(probed(&outputs_of(world.run_for(secs(3600)))).is_empty());
 }
 
 #[test]

@@ -146,9 +146,9 @@ impl Play {
             }
             Action::Silence { peer, is_silent } => {
                 let peer = self.peers[*peer].id();
-                let mut effects = self.world.silence(peer, *is_silent);
-                effects.extend(self.world.tick());
-                return effects;
+                let mut outputs = self.world.silence(peer, *is_silent);
+                outputs.extend(self.world.tick());
+                return outputs;
             }
             Action::Told { peer, age_millis } => {
                 let announcement = self.announce(*peer);
@@ -197,7 +197,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(48) })]
 
     #[test]
-    fn same_events_give_same_effects(
+    fn same_inputs_give_same_outputs(
         actions in prop::collection::vec(action(), 1..80),
     ) {
         let (mut one, mut other) = (Play::new(), Play::new());
@@ -208,7 +208,7 @@ proptest! {
     }
 
     #[test]
-    fn deadline_advances_and_effects_match_the_table(
+    fn deadline_advances_and_outputs_match_the_table(
         actions in prop::collection::vec(action(), 1..200),
     ) {
         let mut play = Play::new();
@@ -219,12 +219,12 @@ proptest! {
                 .map(|entry| entry.node_id())
                 .collect();
             let before = play.world.node.next_deadline();
-            let effects = play.act(action);
+            let outputs = play.act(action);
             if matches!(action, Action::WaitForDeadline) {
                 prop_assert!(play.world.node.next_deadline() > before);
             }
-            for effect in &effects {
-                match effect {
+            for output in &outputs {
+                match output {
                     Output::Learned { entry, is_new } => {
                         prop_assert_eq!(present.insert(entry.node_id()), *is_new);
                     }
@@ -247,7 +247,7 @@ proptest! {
                     _ => {}
                 }
             }
-            for (peer, reason) in forgotten(&effects) {
+            for (peer, reason) in forgotten(&outputs) {
                 let is_eviction = reason == RemovalReason::Evicted;
                 prop_assert!(!is_eviction || !verified.contains(&peer));
                 prop_assert!(!is_eviction || !play.world.node.table.is_protected(&peer));

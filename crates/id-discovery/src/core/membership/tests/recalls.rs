@@ -9,7 +9,7 @@ use id_proto::{
 
 use super::{
     detection::network,
-    fixture::{Peer, World, announced, effects_of, forge, gossip_message, secs},
+    fixture::{Peer, World, announced, forge, gossip_message, outputs_of, secs},
 };
 use crate::core::{
     interface::{Output, TopicOutput},
@@ -25,8 +25,8 @@ fn with_removed(n: u16, why: Removal) -> (World, Vec<SignedAnnouncement>) {
     (world, last)
 }
 
-pub(super) fn recalled(effects: &[Output]) -> Vec<(PublicKey, u64)> {
-    let recall = |effect: &Output| match effect {
+pub(super) fn recalled(outputs: &[Output]) -> Vec<(PublicKey, u64)> {
+    let recall = |output: &Output| match output {
         Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
         {
             GossipMessage::Retract(it) => Some(it.verify().unwrap().0.clone()),
@@ -35,7 +35,7 @@ pub(super) fn recalled(effects: &[Output]) -> Vec<(PublicKey, u64)> {
         _ => None,
     };
     let cancels_nothing = |it: &Suspicion| assert_eq!(it.seq, 0);
-    effects
+    outputs
         .iter()
         .filter_map(recall)
         .inspect(cancels_nothing)
@@ -50,7 +50,7 @@ fn listed_peer_is_recalled_once_in_10s_and_stays_removed() {
         let last = &last[0];
         for _ in 0..2 {
             assert_eq!(recalled(&world.told(last, secs(0))), [(last.node_id, last.seq)]);
-            assert_eq!(recalled(&effects_of(world.run_for(secs(9)))), []);
+            assert_eq!(recalled(&outputs_of(world.run_for(secs(9)))), []);
             assert_eq!(recalled(&world.told(last, secs(0))), []);
             world.run_for(secs(1));
         }
@@ -67,7 +67,7 @@ fn recalls_are_paced_and_skip_returned_peers() {
     let mut returned = Peer::new(100);
     returned.seq = last[99].seq;
     world.meet(&mut returned);
-    assert_eq!(recalled(&effects_of(world.run_for(secs(2)))).len(), 100 - 16 - 1);
+    assert_eq!(recalled(&outputs_of(world.run_for(secs(2)))).len(), 100 - 16 - 1);
 }
 
 #[test]
@@ -76,19 +76,19 @@ fn long_backlog_of_recalls_keeps_its_rate_in_fewer_passes() {
     last.iter().for_each(|it| drop(world.told(it, Duration::ZERO)));
     let done = world.run_for(secs(2));
     let times: BTreeSet<_> = done.iter().map(|(at, _)| *at).collect();
-    assert_eq!((recalled(&effects_of(done)).len(), times.len()), (99, 50));
+    assert_eq!((recalled(&outputs_of(done)).len(), times.len()), (99, 50));
 }
 
 #[test]
 fn one_neighbour_causes_one_unanswered_recall_a_second() {
     let (mut world, last) = with_removed(500, Removal::Suspected);
     let mut n_recalls = |n_secs| {
-        let mut effects = Vec::new();
+        let mut outputs = Vec::new();
         for _ in 0..n_secs {
-            effects.extend(last.iter().flat_map(|it| world.told(it, Duration::ZERO)));
-            effects.extend(effects_of(world.run_for(secs(1))));
+            outputs.extend(last.iter().flat_map(|it| world.told(it, Duration::ZERO)));
+            outputs.extend(outputs_of(world.run_for(secs(1))));
         }
-        recalled(&effects).len()
+        recalled(&outputs).len()
     };
     assert!(n_recalls(5) <= 128 + 5);
     assert!((19..=21).contains(&n_recalls(20)));
@@ -98,16 +98,16 @@ fn one_neighbour_causes_one_unanswered_recall_a_second() {
 fn answered_recalls_are_free() {
     let (mut world, last) = with_removed(500, Removal::Suspected);
     world.run_for(secs(20));
-    let mut effects: Vec<_> = last.iter().flat_map(|it| world.told(it, Duration::ZERO)).collect();
+    let mut outputs: Vec<_> = last.iter().flat_map(|it| world.told(it, Duration::ZERO)).collect();
     for _ in 0..12 {
-        for (id, seq) in recalled(&effects) {
+        for (id, seq) in recalled(&outputs) {
             let seed = 1 + last.iter().position(|it| it.node_id == id).unwrap();
             let mut peer = Peer::new(seed as u16);
             peer.seq = seq;
             let announcement = peer.announce(world.now);
             world.hear(&announcement);
         }
-        effects = effects_of(world.run_for(secs(1)));
+        outputs = outputs_of(world.run_for(secs(1)));
     }
     assert_eq!(world.node.table_size(), 500);
 }
@@ -116,9 +116,9 @@ fn answered_recalls_are_free() {
 fn expired_entries_of_one_table_cause_few_recalls() {
     let mut world = World::settled();
     let stale: Vec<_> = (1..=100).map(|seed| Peer::new(seed).announce(world.now)).collect();
-    let mut effects: Vec<_> = stale.iter().flat_map(|it| world.told(it, secs(121))).collect();
-    effects.extend(effects_of(world.run_for(secs(5))));
-    assert_eq!((recalled(&effects).len(), world.refused(Refusal::Expired)), (32, 100));
+    let mut outputs: Vec<_> = stale.iter().flat_map(|it| world.told(it, secs(121))).collect();
+    outputs.extend(outputs_of(world.run_for(secs(5))));
+    assert_eq!((recalled(&outputs).len(), world.refused(Refusal::Expired)), (32, 100));
 }
 
 #[test]

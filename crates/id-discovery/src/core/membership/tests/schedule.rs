@@ -8,7 +8,7 @@ use id_proto::{
 };
 
 use super::fixture::{
-    Peer, World, announced, config, effects_of, facts, millis, secret, secs, start,
+    Peer, World, announced, config, facts, millis, outputs_of, secret, secs, start,
 };
 use crate::core::{
     interface::{Input, Output, TopicOutput},
@@ -17,8 +17,8 @@ use crate::core::{
 
 /// Returns the announcements with their times.
 fn announcements(done: &[(Duration, Output)]) -> Vec<(Duration, PeerAnnouncement)> {
-    let one = |(at, effect): &(Duration, Output)| {
-        announced(std::slice::from_ref(effect)).pop().map(|announcement| (*at, announcement))
+    let one = |(at, output): &(Duration, Output)| {
+        announced(std::slice::from_ref(output)).pop().map(|announcement| (*at, announcement))
     };
     done.iter().filter_map(one).collect()
 }
@@ -69,20 +69,20 @@ fn first_neighbour_triggers_an_announcement() {
     let mut world = World::new();
     world.tick();
     world.advance(millis(100));
-    let effects = world.handle(Input::NeighbourUp(secret(1).public()));
-    assert_eq!(announced(&effects).len(), 1, "what was said before, nobody heard");
+    let outputs = world.handle(Input::NeighbourUp(secret(1).public()));
+    assert_eq!(announced(&outputs).len(), 1, "what was said before, nobody heard");
 }
 
 #[test]
 fn five_neighbours_trigger_one_announcement() {
     let mut world = World::new();
     world.tick();
-    let mut effects = Vec::new();
+    let mut outputs = Vec::new();
     for seed in 1..=5 {
         world.advance(millis(50));
-        effects.extend(world.handle(Input::NeighbourUp(secret(seed).public())));
+        outputs.extend(world.handle(Input::NeighbourUp(secret(seed).public())));
     }
-    assert_eq!(announced(&effects).len(), 1);
+    assert_eq!(announced(&outputs).len(), 1);
     assert!(times(&world.run_for(secs(20))).is_empty());
 }
 
@@ -172,7 +172,7 @@ fn queries_see_a_change_before_gossip_does() {
         world
             .run_for(secs(5))
             .iter()
-            .all(|(_, effect)| !matches!(effect, Output::In(_, TopicOutput::Broadcast(_))))
+            .all(|(_, output)| !matches!(output, Output::In(_, TopicOutput::Broadcast(_))))
     );
 }
 
@@ -185,11 +185,11 @@ fn private_tag_changes_are_limited() {
     let mut sent = Vec::new();
     for value in 0..100 {
         world.node.set_tags(id_proto::Tags::new([("n", value.to_string())]).unwrap(), world.now);
-        sent.extend(announced(&effects_of(world.run_for(millis(100)))));
+        sent.extend(announced(&outputs_of(world.run_for(millis(100)))));
     }
     assert_eq!(sent.len(), 8 + 19, "a burst, and two a second");
-    assert_eq!(announced(&effects_of(world.run_for(secs(1)))).len(), 1, "the last value");
-    assert_eq!(announced(&effects_of(world.run_for(secs(20)))).len(), 0, "and no repetition");
+    assert_eq!(announced(&outputs_of(world.run_for(secs(1)))).len(), 1, "the last value");
+    assert_eq!(announced(&outputs_of(world.run_for(secs(20)))).len(), 0, "and no repetition");
 }
 
 #[test]
@@ -201,11 +201,11 @@ fn jitter_does_not_trip_author_rate_limit() {
         assert!(author.handle(changed(blob_count)).is_empty());
         let done = author.run_for(millis(100)).into_iter();
         said.extend(
-            done.filter(|(_, effect)| matches!(effect, Output::In(_, TopicOutput::Broadcast(_)))),
+            done.filter(|(_, output)| matches!(output, Output::In(_, TopicOutput::Broadcast(_)))),
         );
     }
-    for (n, (at, effect)) in said.iter().enumerate() {
-        let Output::In(_, TopicOutput::Broadcast(message)) = effect else {
+    for (n, (at, output)) in said.iter().enumerate() {
+        let Output::In(_, TopicOutput::Broadcast(message)) = output else {
             unreachable!("others are left out")
         };
         let travels = if n < 3 { millis(900) } else { Duration::ZERO };

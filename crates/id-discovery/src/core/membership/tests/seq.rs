@@ -21,10 +21,10 @@ fn at(unix_millis: u64) -> Now {
 }
 
 impl Seq {
-    fn next_into(&mut self, now: Now, effects: &mut Vec<Output>) -> u64 {
+    fn next_into(&mut self, now: Now, outputs: &mut Vec<Output>) -> u64 {
         let mut out = crate::core::membership::Outbox::default();
         let next = self.next(now, &mut out);
-        effects.extend(out.outputs);
+        outputs.extend(out.outputs);
         next
     }
 }
@@ -67,11 +67,11 @@ fn returning_node_overtakes_a_stand_in_and_then_counts_again() {
 
 #[test]
 fn idle_node_reserves_three_times_a_day() {
-    let (mut seq, mut effects) = (Seq::new(floor_without_record(after(secs(0)).unix)), Vec::new());
+    let (mut seq, mut outputs) = (Seq::new(floor_without_record(after(secs(0)).unix)), Vec::new());
     for uptime in (0..86_400).step_by(30) {
-        seq.next_into(after(secs(uptime)), &mut effects);
+        seq.next_into(after(secs(uptime)), &mut outputs);
     }
-    assert_eq!(effects.len(), 3, "{effects:?}");
+    assert_eq!(outputs.len(), 3, "{outputs:?}");
 }
 
 #[test]
@@ -86,13 +86,13 @@ fn floor_without_record_exceeds_the_numbers_of_a_long_run() {
 #[test]
 fn restart_after_a_clock_step_continues_above_the_floor() {
     let now = World::new().now;
-    let (before, effects) = start(secret(0), config(), facts(), 0, now);
-    let [Output::ReserveSeq(floor)] = effects[..] else { panic!("{effects:?}") };
+    let (before, outputs) = start(secret(0), config(), facts(), 0, now);
+    let [Output::ReserveSeq(floor)] = outputs[..] else { panic!("{outputs:?}") };
     let stepped_back = Now { unix: now.unix - secs(86_400), ..now };
-    let (after, effects) = start(secret(0), config(), facts(), floor, stepped_back);
+    let (after, outputs) = start(secret(0), config(), facts(), floor, stepped_back);
     assert!(after.own_announcement().seq > floor && floor >= before.own_announcement().seq);
     assert!(
-        matches!(effects[..], [Output::ReserveSeq(next)] if next >= after.own_announcement().seq)
+        matches!(outputs[..], [Output::ReserveSeq(next)] if next >= after.own_announcement().seq)
     );
 }
 
@@ -105,9 +105,9 @@ fn restart_with_a_lost_reservation_continues_above_used_numbers() {
         let now = at(1_700_000_000_000 + 2000 * run);
         let without = floor_without_record(now.unix);
         assert!(Seq::new(without).next_into(now, &mut Vec::new()) > last, "start {run}");
-        let mut effects = Vec::new();
-        last = Seq::new(without.max(record)).next_into(now, &mut effects);
-        let [Output::ReserveSeq(up_to)] = effects[..] else { panic!("{effects:?}") };
+        let mut outputs = Vec::new();
+        last = Seq::new(without.max(record)).next_into(now, &mut outputs);
+        let [Output::ReserveSeq(up_to)] = outputs[..] else { panic!("{outputs:?}") };
         record = up_to;
     }
 }
@@ -119,11 +119,11 @@ fn seq_is_reserved_before_use() {
     let mut reserved = 0;
     let mut done = first;
     for _ in 0..500 {
-        done.extend(world.run_for(secs(61)).into_iter().map(|(_, effect)| effect));
+        done.extend(world.run_for(secs(61)).into_iter().map(|(_, output)| output));
     }
     done.extend(world.handle(Input::Leaving));
-    for effect in done {
-        match &effect {
+    for output in done {
+        match &output {
             Output::ReserveSeq(up_to) => {
                 assert!(*up_to > reserved);
                 reserved = *up_to;
@@ -156,10 +156,10 @@ proptest! {
             if restart {
                 seq = Seq::new(durable);
             }
-            let mut effects = Vec::new();
-            let next = seq.next_into(at(unix), &mut effects);
-            for effect in effects {
-                let Output::ReserveSeq(up_to) = effect else { unreachable!() };
+            let mut outputs = Vec::new();
+            let next = seq.next_into(at(unix), &mut outputs);
+            for output in outputs {
+                let Output::ReserveSeq(up_to) = output else { unreachable!() };
                 durable = up_to;
             }
             prop_assert!(next > last);

@@ -135,10 +135,10 @@ impl Attack {
     }
 
     fn handle(&mut self, event: Input<'_>) {
-        let effects = self.node.handle(event, self.clock());
+        let outputs = self.node.handle(event, self.clock());
         let mut answered = Vec::new();
-        for effect in effects {
-            match effect {
+        for output in outputs {
+            match output {
                 Output::Probe(addr) if self.honest.contains_key(&addr.id) => {
                     self.outcome.dials_to_honest += 1;
                     answered.push(addr.id);
@@ -230,7 +230,7 @@ impl Attack {
         writeln!(std::io::stderr(), "{line}").unwrap();
         assert!(most_sybils <= quota as usize, "{line}");
         assert!(dial_share <= 0.1, "{line}");
-        assert!(dials_to_sybils > 0 && most_sybils > 0, "the attack had no effect: {line}");
+        assert!(dials_to_sybils > 0 && most_sybils > 0, "the attack had no output: {line}");
         assert_eq!(self.outcome.evicted_verified, 0, "{line}");
         assert_eq!(self.outcome.lost, 0, "{line}");
     }

@@ -2,7 +2,7 @@
 
 use id_proto::{PeerEntry, Source, iroh_base::PublicKey};
 
-use super::fixture::{Peer, World, asked_for_table, effects_of, millis, secret, secs};
+use super::fixture::{Peer, World, asked_for_table, millis, outputs_of, secret, secs};
 use crate::core::{
     interface::Input,
     membership::{Refusal, SyncEnd},
@@ -28,7 +28,7 @@ fn with_neighbours(seeds: std::ops::Range<u16>) -> World {
         world.handle(Input::NeighbourUp(id(seed)));
     }
     world.handle(Input::Synced { peer: id(seeds.start), end: SyncEnd::Complete });
-    assert!(asked_for_table(&effects_of(world.run_for(secs(10)))).is_empty());
+    assert!(asked_for_table(&outputs_of(world.run_for(secs(10)))).is_empty());
     world
 }
 
@@ -67,7 +67,7 @@ fn joiner_with_table_of(n: u16, was_heard: bool) -> (World, Vec<PublicKey>) {
         world.told(announcement, secs(0));
     }
     world.handle(Input::Synced { peer: first, end: SyncEnd::Complete });
-    asked.extend(asked_for_table(&effects_of(world.run_for(secs(10)))));
+    asked.extend(asked_for_table(&outputs_of(world.run_for(secs(10)))));
     (world, asked)
 }
 
@@ -115,7 +115,7 @@ fn known_neighbour_is_not_synced() {
 fn first_neighbour_after_isolation_is_always_synced() {
     let mut world = with_neighbours(1..2);
     world.handle(Input::NeighbourDown(id(1)));
-    assert!(asked_for_table(&effects_of(world.run_for(secs(10)))).is_empty());
+    assert!(asked_for_table(&outputs_of(world.run_for(secs(10)))).is_empty());
     assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(id(1)))), [id(1)]);
 }
 
@@ -132,8 +132,8 @@ fn syncs_are_serial_with_a_gap() {
     let first = asked_for_table(&world.handle(Input::Lagged))[0];
     world.advance(millis(300));
     assert!(asked_for_table(&world.handle(Input::Lagged)).is_empty());
-    let effects = world.handle(Input::Synced { peer: first, end: SyncEnd::Complete });
-    assert!(asked_for_table(&effects).is_empty(), "too soon");
+    let outputs = world.handle(Input::Synced { peer: first, end: SyncEnd::Complete });
+    assert!(asked_for_table(&outputs).is_empty(), "too soon");
     assert_eq!(world.node.next_deadline(), world.now.mono + millis(700));
     world.advance(millis(699));
     assert!(asked_for_table(&world.tick()).is_empty());
@@ -149,9 +149,9 @@ fn failure_moves_on_to_the_next_neighbour() {
     let mut world = with_neighbours(1..4);
     let mut asked = asked_for_table(&world.handle(Input::Lagged));
     for turn in 0..3 {
-        let effects = world.handle(Input::Synced { peer: asked[turn], end: SyncEnd::Failed });
-        assert!(asked_for_table(&effects).is_empty(), "the gap holds after a failure, too");
-        asked.extend(asked_for_table(&effects_of(world.run_for(secs(1 << (turn + 1))))));
+        let outputs = world.handle(Input::Synced { peer: asked[turn], end: SyncEnd::Failed });
+        assert!(asked_for_table(&outputs).is_empty(), "the gap holds after a failure, too");
+        asked.extend(asked_for_table(&outputs_of(world.run_for(secs(1 << (turn + 1))))));
     }
     let start = neighbours.iter().position(|peer| *peer == asked[0]).unwrap();
     let expected: Vec<_> = (0..4).map(|turn| neighbours[(start + turn) % 3]).collect();
@@ -165,12 +165,12 @@ fn repeated_failures_back_off() {
     let mut asked = asked_for_table(&world.handle(Input::NeighbourUp(id(1)))).len();
     for _ in 0..3600 {
         world.handle(Input::Synced { peer: id(1), end: SyncEnd::Failed });
-        asked += asked_for_table(&effects_of(world.run_for(secs(1)))).len();
+        asked += asked_for_table(&outputs_of(world.run_for(secs(1)))).len();
     }
     assert!((100..130).contains(&asked), "{asked} times in an hour");
     // A new neighbour gets its chance as soon as the shortest gap is over.
     world.handle(Input::NeighbourUp(id(2)));
-    assert!(asked_for_table(&effects_of(world.run_for(secs(2)))).len() <= 1);
+    assert!(asked_for_table(&outputs_of(world.run_for(secs(2)))).len() <= 1);
     assert_eq!(world.node.next_sync(), None);
 }
 
@@ -181,7 +181,7 @@ fn unsolicited_sync_result_is_ignored() {
     let other = if asked == id(1) { id(2) } else { id(1) };
     world.handle(Input::Synced { peer: other, end: SyncEnd::Failed });
     world.handle(Input::Synced { peer: asked, end: SyncEnd::Complete });
-    assert!(asked_for_table(&effects_of(world.run_for(secs(60)))).is_empty());
+    assert!(asked_for_table(&outputs_of(world.run_for(secs(60)))).is_empty());
 }
 
 #[test]
@@ -191,11 +191,11 @@ fn lost_sync_result_times_out() {
     world.handle(Input::NeighbourDown(asked));
     world.handle(Input::Lagged);
     let other = if asked == id(1) { id(2) } else { id(1) };
-    assert_eq!(asked_for_table(&effects_of(world.run_for(secs(121)))), [other]);
+    assert_eq!(asked_for_table(&outputs_of(world.run_for(secs(121)))), [other]);
     // The late report changes nothing.
     world.handle(Input::Synced { peer: asked, end: SyncEnd::Failed });
     world.handle(Input::Synced { peer: other, end: SyncEnd::Complete });
-    assert!(asked_for_table(&effects_of(world.run_for(secs(300)))).is_empty());
+    assert!(asked_for_table(&outputs_of(world.run_for(secs(300)))).is_empty());
 }
 
 #[test]
@@ -203,9 +203,9 @@ fn neighbour_down_abandons_its_sync() {
     let mut world = with_neighbours(1..3);
     let asked = asked_for_table(&world.handle(Input::Lagged))[0];
     let other = if asked == id(1) { id(2) } else { id(1) };
-    let mut effects = world.handle(Input::NeighbourDown(asked));
-    effects.extend(effects_of(world.run_for(secs(5))));
-    assert_eq!(asked_for_table(&effects), [other]);
+    let mut outputs = world.handle(Input::NeighbourDown(asked));
+    outputs.extend(outputs_of(world.run_for(secs(5))));
+    assert_eq!(asked_for_table(&outputs), [other]);
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn neighbour_down_cancels_its_pending_sync() {
     world.handle(Input::NeighbourUp(id(9)));
     world.handle(Input::NeighbourDown(id(9)));
     world.handle(Input::Synced { peer: id(1), end: SyncEnd::Complete });
-    assert!(asked_for_table(&effects_of(world.run_for(secs(60)))).is_empty());
+    assert!(asked_for_table(&outputs_of(world.run_for(secs(60)))).is_empty());
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn isolated_node_does_not_busy_poll() {
     let mut world = World::new();
     world.handle(Input::Lagged);
     let done = world.run_for(secs(600));
-    assert!(asked_for_table(&effects_of(done)).is_empty());
+    assert!(asked_for_table(&outputs_of(done)).is_empty());
     assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(id(1)))), [id(1)]);
 }
 
@@ -233,8 +233,8 @@ fn beside_a_stock_peer() -> World {
     world.tick();
     let stock = world.neighbour();
     assert_eq!(asked_for_table(&world.handle(Input::NeighbourUp(stock))), [stock]);
-    let effects = world.handle(Input::Synced { peer: stock, end: SyncEnd::NoSource });
-    assert!(asked_for_table(&effects).is_empty(), "there is nobody else");
+    let outputs = world.handle(Input::Synced { peer: stock, end: SyncEnd::NoSource });
+    assert!(asked_for_table(&outputs).is_empty(), "there is nobody else");
     world
 }
 
@@ -245,8 +245,8 @@ fn neighbour_without_a_table_is_skipped() {
     world.handle(Input::Lagged);
     world.handle(Input::NeighbourDown(neighbour));
     world.handle(Input::NeighbourUp(neighbour));
-    assert!(asked_for_table(&effects_of(world.run_for(secs(500)))).is_empty());
-    assert_eq!(asked_for_table(&effects_of(world.run_for(secs(200)))), [neighbour]);
+    assert!(asked_for_table(&outputs_of(world.run_for(secs(500)))).is_empty());
+    assert_eq!(asked_for_table(&outputs_of(world.run_for(secs(200)))), [neighbour]);
 }
 
 #[test]
@@ -257,11 +257,11 @@ fn missing_table_costs_no_gap() {
     world.handle(Input::NeighbourUp(stock));
     world.handle(Input::NeighbourUp(id(1)));
     world.advance(millis(1));
-    let effects = world.handle(Input::Synced { peer: stock, end: SyncEnd::NoSource });
-    assert_eq!(asked_for_table(&effects), [id(1)]);
+    let outputs = world.handle(Input::Synced { peer: stock, end: SyncEnd::NoSource });
+    assert_eq!(asked_for_table(&outputs), [id(1)]);
     // The next neighbour's failure counts as the first, with the shortest gap.
     world.handle(Input::Synced { peer: id(1), end: SyncEnd::Failed });
-    assert_eq!(asked_for_table(&effects_of(world.run_for(secs(2)))), [id(1)]);
+    assert_eq!(asked_for_table(&outputs_of(world.run_for(secs(2)))), [id(1)]);
 }
 
 #[test]
@@ -274,9 +274,9 @@ fn known_peer_is_synced_if_no_neighbour_has_a_table() {
     let announcement = Peer::new(2).announce(world.now);
     world.hear(&announcement);
     world.handle(Input::Synced { peer: id(1), end: SyncEnd::Failed });
-    assert_eq!(asked_for_table(&effects_of(world.run_for(secs(2)))), [id(2)]);
+    assert_eq!(asked_for_table(&outputs_of(world.run_for(secs(2)))), [id(2)]);
     world.handle(Input::Synced { peer: id(2), end: SyncEnd::Complete });
-    assert!(asked_for_table(&effects_of(world.run_for(secs(100)))).is_empty());
+    assert!(asked_for_table(&outputs_of(world.run_for(secs(100)))).is_empty());
 }
 
 #[test]
@@ -341,7 +341,7 @@ fn second_neighbour_supplies_the_over_budget_rest() {
     let mut done = world.handle(Input::Lagged);
     for _ in 0..2 {
         assert!(world.node.table_size() < 1800);
-        done.extend(effects_of(world.run_for(secs(2))));
+        done.extend(outputs_of(world.run_for(secs(2))));
         let by = asked_for_table(&done)[0];
         for announcement in &peers {
             if !world.node.wants_more_of(&by) {

@@ -37,9 +37,9 @@ fn full_table_evicts_the_oldest() {
     world.meet(&mut peers[0]);
     let mut newcomer = Peer::new(4);
     let announcement = newcomer.announce(world.now);
-    let effects = world.hear(&announcement);
-    assert_eq!(forgotten(&effects), [(peers[1].id(), RemovalReason::Evicted)]);
-    assert!(matches!(effects.last(), Some(Output::Learned { is_new: true, .. })));
+    let outputs = world.hear(&announcement);
+    assert_eq!(forgotten(&outputs), [(peers[1].id(), RemovalReason::Evicted)]);
+    assert!(matches!(outputs.last(), Some(Output::Learned { is_new: true, .. })));
     assert_eq!(world.node.table_size(), 3);
 }
 

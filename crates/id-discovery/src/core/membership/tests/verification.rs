@@ -12,7 +12,7 @@ use id_proto::{
 };
 
 use super::fixture::{
-    Peer, VERIFY_GAP, World, effects_of, forgotten, probed, secret, secs, unverified,
+    Peer, VERIFY_GAP, World, forgotten, outputs_of, probed, secret, secs, unverified,
 };
 use crate::core::{
     interface::{Input, Output},
@@ -56,7 +56,7 @@ fn run(
     let mut dials = Vec::new();
     while world.now.mono < end {
         let step = world.node.next_deadline().min(end);
-        let mut waiting = probed(&effects_of(world.run_until(step)));
+        let mut waiting = probed(&outputs_of(world.run_until(step)));
         while let Some(peer) = waiting.pop() {
             dials.push((world.now.mono, peer));
             let answer = answer(&peer).as_ref().map(unverified);
@@ -129,10 +129,10 @@ fn verified_former_neighbour_is_not_rejoined() {
     let announcement = world.entry(&peer).announcement.clone();
     world.handle(Input::NeighbourUp(peer.id()));
     world.handle(Input::NeighbourDown(peer.id()));
-    let probe = effects_of(world.run_for(secs(60)));
+    let probe = outputs_of(world.run_for(secs(60)));
     assert_eq!(probed(&probe), [peer.id()]);
-    let effects = world.probe_answers(&peer, &announcement);
-    assert!(!effects.iter().any(|effect| matches!(effect, Output::Connect(_))), "{effects:?}");
+    let outputs = world.probe_answers(&peer, &announcement);
+    assert!(!outputs.iter().any(|output| matches!(output, Output::Connect(_))), "{outputs:?}");
     assert_eq!(n_verified(&world), 1);
 }
 
@@ -143,8 +143,8 @@ fn peer_is_not_dialled_twice_at_once() {
     let announcement = announce_at(&world, &mut peer, &["1.1.1.1:1"]);
     world.hear(&announcement);
     world.node.dial(peer.id().into(), DialReason::Stale, world.now.mono);
-    assert_eq!(probed(&world.take_effects()), [peer.id()]);
-    assert_eq!(probed(&effects_of(world.run_for(secs(10)))), []);
+    assert_eq!(probed(&world.take_outputs()), [peer.id()]);
+    assert_eq!(probed(&outputs_of(world.run_for(secs(10)))), []);
 }
 
 #[test]
@@ -242,13 +242,13 @@ fn excess_unverified_dead_peers_are_removed_unprobed() {
     let mut removed = Vec::new();
     let mut n_dials = 0;
     while world.now.mono < secs(420) {
-        let mut effects = world.tick();
+        let mut outputs = world.tick();
         world.advance(secs(1));
-        for peer in probed(&effects) {
+        for peer in probed(&outputs) {
             n_dials += 1;
-            effects.extend(world.handle(Input::Probed { peer, answer: Err(FailKind::Timeout) }));
+            outputs.extend(world.handle(Input::Probed { peer, answer: Err(FailKind::Timeout) }));
         }
-        removed.extend(forgotten(&effects));
+        removed.extend(forgotten(&outputs));
     }
     assert_eq!(world.node.table_size(), 0);
     let n_unasked = removed.iter().filter(|(_, why)| *why == RemovalReason::Unasked).count();
@@ -284,8 +284,8 @@ fn strangers_local_addresses_are_not_dialled() {
     let mut other = Peer::new(2);
     let mixed = announce_at(&world, &mut other, &["10.0.0.1:1", "1.1.1.1:1"]);
     world.hear(&mixed);
-    let effects = effects_of(world.run_for(secs(2)));
-    let dialled = effects.iter().find_map(|effect| match effect {
+    let outputs = outputs_of(world.run_for(secs(2)));
+    let dialled = outputs.iter().find_map(|output| match output {
         Output::Probe(addr) => Some(addr.clone()),
         _ => None,
     });
@@ -301,8 +301,8 @@ fn policy_change_reports_all_peers_again() {
     world.hear(&announcement);
     let own = announce_at(&world, &mut Peer::new(2), &["10.0.9.9:1"]).endpoint_addr();
     let policy = AddressPolicy::new(&Network::public()).open(&own);
-    let effects = world.handle(Input::PolicyChanged(policy.clone()));
-    assert!(matches!(&effects[..], [Output::Learned { is_new: false, .. }]), "{effects:?}");
+    let outputs = world.handle(Input::PolicyChanged(policy.clone()));
+    assert!(matches!(&outputs[..], [Output::Learned { is_new: false, .. }]), "{outputs:?}");
     assert_eq!(world.node.dialable(&announcement), announcement.endpoint_addr());
     assert!(world.handle(Input::PolicyChanged(policy)).is_empty());
 }
