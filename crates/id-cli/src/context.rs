@@ -11,12 +11,10 @@ use id_client::{
     id_proto::{Network, iroh_base::SecretKey},
     iroh::{Endpoint, EndpointAddr},
 };
-use id_node::{
-    checkup::LanLookup,
-    endpoint::{EndpointOptions, bind_beside},
-};
+use id_node::endpoint::{EndpointOptions, bind_beside};
 use tokio::time::timeout;
 
+use id_discovery::daemon::checkup::LanLookup;
 use id_render::Document;
 
 use crate::{
@@ -54,7 +52,7 @@ struct BoundEndpoint {
     lan: Option<LanLookup>,
     /// The same for the DHT.
     #[cfg(feature = "dht")]
-    dht: Option<id_node::checkup::IdLookup>,
+    dht: Option<id_discovery::daemon::checkup::IdLookup>,
     /// The cache key, if later commands may reuse the endpoint.
     kept: Option<Spec>,
 }
@@ -186,7 +184,7 @@ impl CommandContext {
             lookups.add(bound.dht.insert(Default::default()).clone());
         }
         let policy = id_client::AddressPolicy::of_crawl(network, &endpoint.addr(), &[]);
-        bound.dht.as_ref().inspect(|it| it.search(id_node::DhtBootstrap::Public, policy, ids));
+        bound.dht.as_ref().inspect(|it| it.search(id_discovery::DhtBootstrap::Public, policy, ids));
     }
 
     /// Lets `endpoint` find nodes in the DHT, and on the local network if one of `nodes` has no IP

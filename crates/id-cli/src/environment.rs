@@ -2,7 +2,7 @@
 
 use std::{env, ffi::OsString};
 
-use id_node::text::without_line_end;
+use id_discovery::daemon::text::without_line_end;
 
 /// Returns an environment variable without its line end; an empty one counts as unset.
 pub(crate) fn variable(name: &str) -> Option<OsString> {

@@ -14,7 +14,7 @@ use id_client::{
     },
 };
 
-use id_node::roster::Roster;
+use id_discovery::daemon::Roster;
 use id_render::{Document, Peer, sanitize, text::short_id};
 
 use crate::{clock::unix_now, exit::CliError, stderr};

@@ -17,15 +17,20 @@ use id_client::{
     },
     local,
 };
+use id_discovery::{
+    DataDirError,
+    daemon::{
+        Roster,
+        data_dir::{
+            RuntimeFileError, SecretHistory, keyring, operator_key, pending_enrolment, roster,
+            secret_history,
+        },
+        read_secret,
+    },
+};
 use id_node::{
     beacon,
-    config::read_secret,
-    data_dir::{
-        DataDirError, RuntimeFileError, SecretHistory, keyring, operator_key, pending_enrolment,
-        roster, secret_history,
-    },
     endpoint::{Relay, saved_token},
-    roster::Roster,
     settings::{running, running_accepted_secret},
     system_service::{self, ROOT, hidden_data_dir},
 };

@@ -6,8 +6,8 @@ use id_client::{
     id_proto::{Network, hub::Hub, iroh_base::PublicKey},
     iroh::{Endpoint, endpoint::BindError},
 };
+use id_discovery::daemon::data_dir;
 use id_node::{
-    data_dir,
     endpoint::{self, EndpointOptions, Hubs, Relay},
     settings::Settings,
 };

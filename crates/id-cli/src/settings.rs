@@ -29,11 +29,8 @@ use id_client::{
         iroh_base::{EndpointAddr, PublicKey, SecretKey},
     },
 };
-use id_node::{
-    config::{at_relays, read_secret},
-    endpoint::Relay,
-    text::seen,
-};
+use id_discovery::daemon::{at_relays, read_secret, text::seen};
+use id_node::endpoint::Relay;
 
 pub(crate) use crate::environment::variable;
 use crate::{

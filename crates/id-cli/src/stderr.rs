@@ -13,10 +13,8 @@ use std::{
 use anyhow::{Error, Result};
 use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
 
-use id_node::{
-    endpoint::RelayLogFilter, output_queue::OutputQueue, terminal::is_coloured,
-    text::without_tickets,
-};
+use id_discovery::daemon::text::without_tickets;
+use id_node::{endpoint::RelayLogFilter, output_queue::OutputQueue, terminal::is_coloured};
 use id_render::sanitize;
 
 use crate::{

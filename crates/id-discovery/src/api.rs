@@ -5,7 +5,7 @@ pub(crate) mod builder;
 mod daemon;
 pub(crate) mod discovery;
 mod find;
-pub(crate) mod hidden;
+pub mod internals;
 pub(crate) mod invitation;
 pub(crate) mod loss;
 #[cfg(feature = "test-util")]

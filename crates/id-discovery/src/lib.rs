@@ -67,19 +67,8 @@ pub use crate::{
 
 // Paths that only the daemon and its tests need.
 
+#[doc(hidden)]
+pub use crate::api::internals as daemon;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub use crate::api::untrusted;
-#[cfg(feature = "daemon")]
-#[doc(hidden)]
-pub use crate::bootstrap::checkup;
-#[doc(hidden)]
-pub use crate::{
-    api::hidden::{access, config},
-    core::membership,
-    rpc::operator::ReloadEnd,
-    store::{data_dir, text},
-};
-
-#[doc(hidden)]
-pub use crate::api::hidden::daemon;

@@ -2,8 +2,10 @@
 
 use id_discovery::{
     BootstrapList, DataDir, Invitation, Network,
-    data_dir::{last_network, pending_enrolment},
-    text::{ambiguity, seen},
+    daemon::{
+        data_dir::{last_network, pending_enrolment},
+        text::{ambiguity, seen},
+    },
 };
 
 use crate::{

@@ -5,9 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use id_discovery::{
     AccessList, BootstrapList, Builder, DataDir, DataDirError, DhtBootstrap, Discovery, HostPort,
     Hubs, PeerRef, Relay, SecretSettings, Tags,
-    config::parse_dns_names,
-    daemon::{Closer, Supervisor},
-    data_dir::begin_enrolment,
+    daemon::{Closer, Supervisor, data_dir::begin_enrolment, parse_dns_names},
     id_client::id_proto::limits::FAILURE_TIMEOUTS,
 };
 use iroh::{Endpoint, EndpointId};

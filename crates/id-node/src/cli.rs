@@ -26,11 +26,12 @@ pub(crate) mod warnings;
 #[cfg(windows)]
 pub(crate) mod windows_service;
 
+#[cfg(feature = "blobs")]
+use id_discovery::{BlobStore, DataDir};
+
 #[cfg(windows)]
 pub(crate) use self::windows_service::status as service_manager;
 pub(crate) use crate::settings::{Args, Command, Config, Given, Settings};
-#[cfg(feature = "blobs")]
-use crate::{BlobStore, data_dir::DataDir};
 
 /// Exit code for a runtime failure.
 pub(crate) const EXIT_FAILURE: u8 = 1;

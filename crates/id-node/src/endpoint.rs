@@ -100,7 +100,7 @@ pub async fn bind_with_hubs(
         builder().bind().await?
     };
     #[cfg(feature = "settings")]
-    id_discovery::checkup::note_proxy(&endpoint, proxy);
+    id_discovery::daemon::checkup::note_proxy(&endpoint, proxy);
     Ok(endpoint)
 }
 

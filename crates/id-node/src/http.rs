@@ -24,7 +24,7 @@ use axum::{
     routing::get,
 };
 use id_discovery::{
-    Discovery,
+    DataDir, Discovery,
     daemon::{Reader, Responder, Supervisor},
 };
 use id_proto::services::ServiceName;
@@ -34,7 +34,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{documents::Permits, events::Journal, guard::guard, targets::Targets};
 pub use crate::http_address::{HostNames, Listen, ParseHostError};
-use crate::{data_dir::DataDir, shown};
+use crate::shown;
 
 /// Time for the membership actor to respond before the node counts as stuck. Origin: it normally
 /// takes milliseconds; this allows for a swapping machine.

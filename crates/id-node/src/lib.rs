@@ -5,15 +5,13 @@
 //! one. [`Node::events`] reports membership changes, and [`Node::view`] returns an immutable
 //! snapshot of the peer table with each peer's signed announcement.
 //!
-//! The `http` feature adds the module `http`, and the `settings` feature adds `settings` and
-//! `config_file`; `program` has both. The library installs no logger and no signal handlers.
+//! The `http` feature adds the module `http`, and the `settings` feature adds `settings`;
+//! `program` has both. The library installs no logger and no signal handlers.
 #![cfg_attr(not(feature = "program"), forbid(unsafe_code))]
 
 #[cfg(feature = "settings")]
 #[doc(hidden)]
 pub mod beacon;
-#[cfg(feature = "settings")]
-pub mod config_file;
 #[cfg(feature = "settings")]
 #[doc(hidden)]
 pub mod duration;
@@ -56,40 +54,12 @@ mod client_pool;
 mod http_address;
 mod node;
 
-#[cfg(feature = "blobs")]
-pub use id_discovery::BlobStore;
-#[cfg(feature = "settings")]
-pub use id_discovery::checkup;
-pub use id_discovery::{
-    AccessList, AnnounceAddrs, Builder, Connections, DhtBootstrap, Discovery, GossipError,
-    GossipEvent, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN, NobodyMet, NodeConfig,
-    NodeError, Peer, PeerEvent, PeerEvents, RegisterError, ReloadEnd, Role, Standing,
-    StandingState, access, config, data_dir, id_client, iroh, membership, text,
-};
-pub use node::Node;
-
-#[doc(hidden)]
-pub use id_discovery::daemon::SecretSettings;
-
-/// The roster of a private network, which `id-cli` shows.
-#[doc(hidden)]
-pub mod roster {
-    pub use id_discovery::daemon::{
-        Expiring, Former, Invite, InviteState, Member, RekeyPlan, Removal, Roster,
-        enrolment::Stored, name_key, rekey_plan,
-    };
-}
-
-/// Shared with `id-cli`, which resolves host names as a node does.
-#[doc(hidden)]
-pub use id_discovery::daemon::{
-    HUB_ADVICE_CHANNEL, HUBS_CHANNEL, HostConfig, check_names, lookup_host, resolve_seed,
-};
+pub use id_discovery::{self, NodeConfig, PeerEvent, PeerEvents, id_client, iroh};
 
 #[cfg(feature = "program")]
 #[doc(hidden)]
 pub use crate::node::DaemonOptions;
-pub use crate::node::Observer;
+pub use crate::node::{Node, Observer};
 
 /// The package version and, if known, the source commit: `0.1.1+05d117e`.
 #[doc(hidden)]

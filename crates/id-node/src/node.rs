@@ -3,8 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use id_discovery::{
-    Builder, Discovery, NetworkChanges, SecretSettings, TaskFailure,
-    daemon::{Acceptor, HostConfig, MAX_SEEDS, Supervisor},
+    AccessList, Builder, Discovery, NetworkChanges, NobodyMet, NodeError, Peer, RegisterError,
+    Role, SecretSettings, Standing, TaskFailure,
+    daemon::{Acceptor, HostConfig, MAX_SEEDS, ReloadEnd, Supervisor, membership::View},
 };
 use id_proto::{
     Network, PeerEntry, Seed, SignedAnnouncement, Source, Tags, Ticket,
@@ -18,10 +19,7 @@ use tracing::debug;
 use crate::http::{HostNames, HttpServer, ServerState};
 #[cfg(feature = "program")]
 use crate::services::{self, Services};
-use crate::{
-    AccessList, NobodyMet, NodeConfig, NodeError, Peer, PeerEvents, RegisterError, ReloadEnd, Role,
-    Standing, membership::View,
-};
+use crate::{NodeConfig, PeerEvents};
 
 /// Timeout for closing the endpoint. Origin: live peers acknowledge within a round trip; iroh would
 /// wait 3 s for the others.
@@ -30,7 +28,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A running node on a dedicated endpoint. To share an endpoint with other protocols, use
-/// [`Discovery`](crate::Discovery).
+/// [`Discovery`](id_discovery::Discovery).
 ///
 /// [`Node::shutdown`] announces the departure to peers. Dropping the node stops it without an
 /// announcement, and leaves the endpoint open.
@@ -211,7 +209,7 @@ impl Node {
 
     /// Returns the network's roster, if it has one.
     #[doc(hidden)]
-    pub fn roster(&self) -> Option<crate::roster::Roster> {
+    pub fn roster(&self) -> Option<id_discovery::daemon::Roster> {
         self.discovery.answerer().roster()
     }
 
@@ -231,7 +229,7 @@ impl Node {
         self.discovery.watch()
     }
 
-    /// Subscribes to membership events. See [`Discovery::events`](crate::Discovery::events).
+    /// Subscribes to membership events. See [`Discovery::events`](id_discovery::Discovery::events).
     pub fn events(&self) -> PeerEvents {
         self.discovery.events()
     }
@@ -242,23 +240,23 @@ impl Node {
     }
 
     /// Returns the remembered peers that have left, are lost or are out of reach. See
-    /// [`Discovery::gone`](crate::Discovery::gone).
+    /// [`Discovery::gone`](id_discovery::Discovery::gone).
     pub fn gone(&self) -> impl Iterator<Item = Peer> + use<> {
         self.discovery.gone()
     }
 
-    /// Forgets a gone peer. See [`Discovery::forget`](crate::Discovery::forget). Cancel safe.
+    /// Forgets a gone peer. See [`Discovery::forget`](id_discovery::Discovery::forget). Cancel safe.
     pub async fn forget(&self, peer: PublicKey) -> bool {
         self.discovery.forget(peer).await
     }
 
     /// Sets how long gone peers are remembered. See
-    /// [`Discovery::remember_gone`](crate::Discovery::remember_gone). Cancel safe.
+    /// [`Discovery::remember_gone`](id_discovery::Discovery::remember_gone). Cancel safe.
     pub async fn remember_gone(&self, time: Duration) {
         self.discovery.remember_gone(time).await;
     }
 
-    /// Changes the [failure timeout](crate::Builder::failure_timeout). Cancel safe.
+    /// Changes the [failure timeout](id_discovery::Builder::failure_timeout). Cancel safe.
     ///
     /// # Errors
     ///
@@ -267,7 +265,7 @@ impl Node {
         self.discovery.set_failure_timeout(timeout).await
     }
 
-    /// Waits until the node has joined. See [`Discovery::joined`](crate::Discovery::joined). Cancel
+    /// Waits until the node has joined. See [`Discovery::joined`](id_discovery::Discovery::joined). Cancel
     /// safe.
     ///
     /// # Errors
@@ -282,7 +280,7 @@ impl Node {
         self.discovery.ticket()
     }
 
-    /// Changes the announced name. See [`Discovery::set_name`](crate::Discovery::set_name). Cancel
+    /// Changes the announced name. See [`Discovery::set_name`](id_discovery::Discovery::set_name). Cancel
     /// safe.
     ///
     /// # Errors
@@ -292,7 +290,7 @@ impl Node {
         self.discovery.set_name(name).await
     }
 
-    /// Replaces the announced tags. See [`Discovery::set_tags`](crate::Discovery::set_tags). Cancel
+    /// Replaces the announced tags. See [`Discovery::set_tags`](id_discovery::Discovery::set_tags). Cancel
     /// safe.
     pub async fn set_tags(&self, tags: Tags) {
         self.discovery.set_tags(tags).await;
@@ -304,27 +302,27 @@ impl Node {
     }
 
     /// Replaces the allow and deny lists. See
-    /// [`Discovery::set_access`](crate::Discovery::set_access). If cancelled, the change may or may
+    /// [`Discovery::set_access`](id_discovery::Discovery::set_access). If cancelled, the change may or may
     /// not be applied.
     pub async fn set_access(&self, list: AccessList) {
         self.discovery.set_access(list).await;
     }
 
     /// Replaces the bootstrap peers. See
-    /// [`Discovery::set_bootstrap`](crate::Discovery::set_bootstrap). If cancelled, the change may
+    /// [`Discovery::set_bootstrap`](id_discovery::Discovery::set_bootstrap). If cancelled, the change may
     /// or may not be applied.
     pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
         self.discovery.set_bootstrap(peers).await;
     }
 
-    /// Replaces the bootstrap hosts. See [`Discovery::set_seeds`](crate::Discovery::set_seeds).
+    /// Replaces the bootstrap hosts. See [`Discovery::set_seeds`](id_discovery::Discovery::set_seeds).
     /// Cancel safe.
     pub async fn set_seeds(&self, seeds: Vec<Seed>) {
         self.discovery.set_seeds(seeds);
     }
 
     /// Informs the node of its endpoint's relays. See
-    /// [`Discovery::set_relays`](crate::Discovery::set_relays). Cancel safe.
+    /// [`Discovery::set_relays`](id_discovery::Discovery::set_relays). Cancel safe.
     pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
         self.discovery.set_relays(relays).await;
     }
@@ -336,7 +334,7 @@ impl Node {
     }
 
     /// Waits until the node has stopped by itself. See
-    /// [`Discovery::failed`](crate::Discovery::failed). Cancel safe.
+    /// [`Discovery::failed`](id_discovery::Discovery::failed). Cancel safe.
     pub async fn failed(&self) -> TaskFailure {
         self.discovery.failed().await
     }
@@ -463,7 +461,7 @@ impl Observer {
     /// Returns what the DHT has shown while no peer is known, if it is enabled.
     #[cfg(feature = "settings")]
     #[doc(hidden)]
-    pub fn dht_contact(&self) -> Option<id_discovery::checkup::DhtContact> {
+    pub fn dht_contact(&self) -> Option<id_discovery::daemon::checkup::DhtContact> {
         self.node.discovery.answerer().channels.dht_contact()
     }
 

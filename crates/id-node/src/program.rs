@@ -4,7 +4,7 @@ use std::{io::Write, panic::resume_unwind, process::ExitCode, sync::Arc, thread,
 
 use anyhow::{Context, Result};
 use futures::future::OptionFuture;
-use id_discovery::daemon::{SecretSettings, enrolment::Sponsor};
+use id_discovery::{DataDir, SecretSettings, daemon::enrolment::Sponsor};
 use iroh::Endpoint;
 use tokio::{net::TcpListener, task::spawn_blocking, time::timeout};
 
@@ -21,12 +21,10 @@ use crate::{
         show::Report,
         signals::{Request, Signals},
     },
-    config_file::LogFormat,
-    data_dir::DataDir,
     endpoint::{self, EndpointOptions, Hubs},
     http::HttpServer,
     services::Services,
-    settings::{Change, Enrolment},
+    settings::{Change, Enrolment, LogFormat},
 };
 
 /// Timeout for the final close of the endpoint. Origin: a user does not notice a delay this short.

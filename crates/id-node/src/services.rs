@@ -45,7 +45,7 @@ use std::{
 
 use futures::future::join_all;
 use id_discovery::{
-    Discovery,
+    DataDir, Discovery,
     daemon::{Gate, Protocol, Rate, Reader, Roster, Supervisor},
 };
 use id_proto::{
@@ -73,7 +73,6 @@ pub use self::{
     program::{Stream, attach, request},
     spec::{Spec, check_room, parse_all},
 };
-use crate::data_dir::DataDir;
 
 /// Maximum number of connections to backends, and separately from local programs. Origin: twice
 /// nginx's default.
@@ -192,8 +191,9 @@ impl Services {
         let wanted = 2 * MAX_CONNECTIONS + RESERVED_FILES;
         let files = rlimit::increase_nofile_limit(wanted as u64).unwrap_or(1024).min(wanted as u64);
         let max_connections = ((files as usize).saturating_sub(RESERVED_FILES) / 2).max(16);
-        let owner =
-            data_dir.as_ref().and_then(|it| crate::data_dir::operator_key(it.path()).ok()?);
+        let owner = data_dir
+            .as_ref()
+            .and_then(|it| id_discovery::daemon::data_dir::operator_key(it.path()).ok()?);
         let shared = Arc::new(Shared {
             endpoint: node.endpoint().clone(),
             reader: node.reader(),

@@ -35,7 +35,10 @@ mod validated;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use id_discovery::daemon::MAX_SEEDS;
+use id_discovery::{
+    AccessList,
+    daemon::{MAX_SEEDS, data_dir::running_settings},
+};
 use id_proto::{BootstrapList, PeerRef};
 use serde_json::Value;
 
@@ -50,14 +53,15 @@ pub use self::{
 };
 pub use self::{
     args::{Args, Command, Config, Show, heed_no_empty_variable},
+    file::{ConfigFileError, KeyLines, MAX_CONFIG_LEN},
     given::Given,
     layer::Values,
     layers::{Layers, Origin},
+    log::{LogFormat, LogLevel},
     options::Options,
     resolved::Settings,
     tags::{named_like_settings, with_listener},
 };
-use crate::{AccessList, data_dir::running_settings};
 
 /// The key of `--tag`.
 pub const TAG: &str = "tag";

@@ -1,10 +1,8 @@
 //! The files of a node. Nobody but its owner writes them; but disks fail, and people edit.
 
+use id_discovery::daemon::{check_name, data_dir::RuntimeFile, parse_dns_names, parse_ids};
 use id_node::{
-    access::parse_ids,
-    config::{check_name, parse_dns_names},
-    config_file::{ConfigFile, ConfigFileError, MAX_CONFIG_LEN},
-    data_dir::RuntimeFile,
+    settings::{ConfigFileError, MAX_CONFIG_LEN, Options},
     untrusted,
 };
 use id_proto::{BootstrapList, Network, UnverifiedAnnouncement};
@@ -77,7 +75,7 @@ pub(crate) fn config(bytes: &[u8]) -> Outcome {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return Refused;
     };
-    let config = match ConfigFile::parse(text) {
+    let config = match Options::parse(text) {
         Ok(config) => config,
         Err(error) => {
             check_error(text, &error);
@@ -85,7 +83,7 @@ pub(crate) fn config(bytes: &[u8]) -> Outcome {
         }
     };
     assert!(text.len() <= MAX_CONFIG_LEN);
-    // Exactly the written options are set. `ConfigFile` has no field for the later settings.
+    // Exactly the written options are set. `Options` has no field for the later settings.
     let table: toml::Table = text.parse().expect("what has been read is TOML");
     for (key, value) in config.values() {
         let is_renamed = key == "operator" && table.contains_key("admin");
@@ -102,7 +100,7 @@ fn check_error(text: &str, error: &ConfigFileError) {
 }
 
 /// What the binary does with the values: each is accepted or refused, and none is a panic.
-fn check_values(config: &ConfigFile) {
+fn check_values(config: &Options) {
     let _ = config.name.as_deref().map(check_name);
     let _ = config.bootstrap.as_deref().map(str::parse::<BootstrapList>);
     let _ = config.deny.as_deref().map(parse_ids);

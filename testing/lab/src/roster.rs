@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use id_discovery::{daemon::enrolment, data_dir::DataDir};
+use id_discovery::{DataDir, daemon::enrolment};
 use id_proto::{
     iroh_base::SecretKey,
     roster::{RecordAction, SignedRecord, Voucher},
@@ -20,7 +20,8 @@ pub(crate) struct Members {
 impl Members {
     pub(crate) fn run(self) -> Result<()> {
         let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
-        let roster = id_discovery::data_dir::roster(&self.dir, now).context("it has no roster")?;
+        let roster =
+            id_discovery::daemon::data_dir::roster(&self.dir, now).context("it has no roster")?;
         let (dir, id) = (DataDir::open(self.dir)?, roster.id());
         let (operator, mut records) = (dir.identity()?, Vec::new());
         for n in 0..self.n {

@@ -15,7 +15,7 @@ use serde::{
 };
 
 use id_client::id_proto::limits::MAX_LIST_LEN;
-use id_node::text;
+use id_discovery::daemon::text;
 use id_render::model;
 
 use super::MAX_EDGES;

@@ -4,7 +4,8 @@ use std::{path::PathBuf, str::FromStr, time::Duration};
 
 use clap::{Args, builder::BoolishValueParser};
 use id_client::id_proto::ParsePeerError;
-use id_node::{config::parse_dns_names, endpoint::Relay};
+use id_discovery::daemon::parse_dns_names;
+use id_node::endpoint::Relay;
 
 use super::NodeArg;
 

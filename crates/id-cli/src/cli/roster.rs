@@ -237,7 +237,7 @@ pub(crate) struct OperatorArgs {
 }
 
 fn parse_name(name: &str) -> Result<String, String> {
-    id_node::config::check_name(name).map(|()| name.to_owned())
+    id_discovery::daemon::check_name(name).map(|()| name.to_owned())
 }
 
 fn parse_time(text: &str) -> Result<Duration, String> {

@@ -25,9 +25,11 @@ use id_client::{
     },
     iroh::Endpoint,
 };
-use id_node::{
+use id_discovery::daemon::{
     checkup,
     data_dir::{RuntimeFile, cli_key, pending_enrolment, read_key},
+};
+use id_node::{
     endpoint::{self, EndpointOptions, Relay},
     settings::{Given, Options, Settings, running},
 };

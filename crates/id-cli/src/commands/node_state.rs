@@ -116,7 +116,8 @@ pub(super) async fn with_dial_advice(
 /// Returns a warning if the network has hubs, and none relays for this machine's node.
 pub(super) async fn hub_warning(ctx: &CommandContext) -> Option<String> {
     let (.., status) = local_status(ctx).await?;
-    let (_, advice) = status.channels.iter().find(|it| it.0 == id_node::HUB_ADVICE_CHANNEL)?;
+    let (_, advice) =
+        status.channels.iter().find(|it| it.0 == id_discovery::daemon::HUB_ADVICE_CHANNEL)?;
     let warning = (counter(&status, "hubs_down") > 0).then(|| {
         let advice = sanitize::text(advice);
         format!("no hub relays for this node, so hosts behind NAT may be unreachable: {advice}")

@@ -19,11 +19,8 @@ use id_client::{
         roster::{BucketDigests, RosterChange, Summary, Unfinished},
     },
 };
-use id_node::{
-    data_dir,
-    roster::{RekeyPlan, Roster, Stored, rekey_plan},
-    settings::running_text,
-};
+use id_discovery::daemon::{RekeyPlan, Roster, data_dir, enrolment::Stored, rekey_plan};
+use id_node::settings::running_text;
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::members::{Secrets, only};

@@ -74,7 +74,7 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     let is_table = settings.output.format == Format::Table;
     let dir =
         settings.local_dir.as_deref().filter(|_| is_table || !settings.output.expected.is_empty());
-    let roster = dir.and_then(|dir| id_node::data_dir::roster(dir, unix_now()));
+    let roster = dir.and_then(|dir| id_discovery::daemon::data_dir::roster(dir, unix_now()));
     if let Some(roster) = roster.filter(|it| it.topic() == settings.network.topic()) {
         let now = unix_now();
         if is_table {

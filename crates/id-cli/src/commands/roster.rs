@@ -12,7 +12,7 @@ use std::io::{Write, stdout};
 
 use anyhow::Result;
 use id_client::id_proto::roster::RosterChange;
-use id_node::roster::name_key;
+use id_discovery::daemon::name_key;
 use id_render::sanitize;
 
 use self::{listing::Listing, presence::Presence};

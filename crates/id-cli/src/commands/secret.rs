@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result};
 use futures::future::join_all;
 use id_client::id_proto::{Exclusion, Network, SecretChange, SecretState, iroh_base::PublicKey};
-use id_node::config::{is_weak_secret, read_secret};
+use id_discovery::daemon::{is_weak_secret, read_secret};
 use tokio::time::{Instant, sleep};
 
 use self::status::{to_json, to_text};

@@ -17,8 +17,8 @@ use id_client::id_proto::{
         wire::{Instance, Listed, Refusal, Request, Response},
     },
 };
+use id_discovery::daemon::data_dir::read_key;
 use id_node::{
-    data_dir::read_key,
     services::{self, Stream},
     shown::Services,
 };

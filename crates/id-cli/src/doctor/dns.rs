@@ -31,7 +31,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
 
 /// Turns the fault into a warning if the node is connected anyway, as on a LAN without internet.
 pub(super) fn excuse_offline_network(findings: &mut [Finding], facts: &Facts) {
-    let is_connected = facts.standing() == Some(id_node::StandingState::Member);
+    let is_connected = facts.standing() == Some(id_discovery::StandingState::Member);
     let fault = findings.iter_mut().find(|it| it.step == STEP && it.verdict == Verdict::Fault);
     if let Some(finding) = fault.filter(|_| is_connected) {
         let advice =

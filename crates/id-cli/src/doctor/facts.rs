@@ -10,11 +10,14 @@ use id_client::{
     FailKind, PathKind,
     id_proto::iroh_base::{EndpointAddr, PublicKey},
 };
-use id_node::{
-    HUB_ADVICE_CHANNEL, HUBS_CHANNEL, Standing, StandingState,
-    checkup::{DhtCheck, MdnsCheck},
-    settings::LanOnly,
+use id_discovery::{
+    Standing, StandingState,
+    daemon::{
+        HUB_ADVICE_CHANNEL, HUBS_CHANNEL,
+        checkup::{DhtCheck, MdnsCheck},
+    },
 };
+use id_node::settings::LanOnly;
 
 /// The results of all probes.
 #[derive(Debug)]

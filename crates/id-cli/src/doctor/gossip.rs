@@ -1,7 +1,7 @@
 //! Step `gossip`: whether the node has neighbours.
 
 use id_client::AddressPolicy;
-use id_node::{HUB_ADVICE_CHANNEL, StandingState};
+use id_discovery::{StandingState, daemon::HUB_ADVICE_CHANNEL};
 
 use super::{
     Finding, Step, counted,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use id_client::FailKind;
-use id_node::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL};
+use id_discovery::daemon::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL};
 
 use super::{
     Finding, Step,

@@ -1,6 +1,6 @@
 //! Step `relay`: whether a relay is connected, or a hub is up.
 
-use id_node::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL};
+use id_discovery::daemon::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL};
 
 use super::{
     Finding, Step,

@@ -1,6 +1,6 @@
 //! Step `standing`: the node's own verdict on its membership.
 
-use id_node::StandingState;
+use id_discovery::StandingState;
 
 use super::{Facts, Finding, Step};
 

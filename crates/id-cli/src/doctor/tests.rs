@@ -13,9 +13,9 @@ use id_client::{
         version::ProtocolVersion,
     },
 };
-use id_node::{
+use id_discovery::{
     StandingState,
-    checkup::{DhtCheck, MdnsCheck},
+    daemon::checkup::{DhtCheck, MdnsCheck},
 };
 
 use super::{

@@ -15,7 +15,8 @@ use id_client::{
 };
 use serde::Serialize;
 
-use id_node::{Standing, settings::named_like_settings, shown};
+use id_discovery::Standing;
+use id_node::{settings::named_like_settings, shown};
 use id_render::{
     Tool, json,
     model::{FORMAT_VERSION, NetworkInfo, addr_text, generated_at, thousandths},
@@ -362,7 +363,10 @@ impl Status {
     /// Returns the hubs, unless the network has none, the peers behind them, and the node's own relay.
     fn hubs(&self) -> Vec<(&'static str, String)> {
         let line = |name| Some((name, self.channels.get(name).filter(|it| *it != "none")?.clone()));
-        [id_node::HUBS_CHANNEL, "relayed", "relaying"].into_iter().filter_map(line).collect()
+        [id_discovery::daemon::HUBS_CHANNEL, "relayed", "relaying"]
+            .into_iter()
+            .filter_map(line)
+            .collect()
     }
 
     /// Returns the problems that need the operator's attention.

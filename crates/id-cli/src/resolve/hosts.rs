@@ -3,7 +3,7 @@
 use anyhow::Result;
 use futures::future::join_all;
 use id_client::id_proto::{Network, PeerRef, Seed, iroh_base::EndpointAddr};
-use id_node::resolve_seed;
+use id_discovery::daemon::resolve_seed;
 
 use crate::{
     cli::{CrawlArgs, NetworkArgs},

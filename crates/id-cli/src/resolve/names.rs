@@ -7,7 +7,7 @@ use id_client::{
     Client, FailKind, MAX_ENTRIES,
     id_proto::{Network, PeerRef, PeerState},
 };
-use id_node::roster::InviteState;
+use id_discovery::daemon::InviteState;
 
 use crate::{
     clock::unix_now,

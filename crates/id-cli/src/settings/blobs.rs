@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use id_client::id_proto::{BlobHash, BlobKey, BlobName, IfTaken, PeerRef, iroh_base::SecretKey};
-use id_node::{data_dir::read_key, text};
+use id_discovery::daemon::{data_dir::read_key, text};
 
 use super::{AskSettings, PutSource, colon, named, network, relay, tilde};
 use crate::{

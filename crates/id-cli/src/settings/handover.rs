@@ -7,7 +7,7 @@ use id_client::id_proto::{
     Network, PeerRef,
     iroh_base::{EndpointAddr, SecretKey},
 };
-use id_node::data_dir::read_key;
+use id_discovery::daemon::data_dir::read_key;
 
 use super::relay;
 use crate::{

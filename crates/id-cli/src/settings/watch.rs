@@ -14,7 +14,7 @@ use id_client::{
         iroh_base::{EndpointAddr, SecretKey},
     },
 };
-use id_node::{config::read_secret, text::seen};
+use id_discovery::daemon::{read_secret, text::seen};
 
 use super::{limits, max_concurrency, network, relay, variable};
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use id_node::AccessList;
+use id_discovery::AccessList;
 use id_proto::{Network, iroh_base::SecretKey};
 use serde_json::Value;
 use tokio::time::timeout;

@@ -3,7 +3,7 @@
 
 use std::{fs, os::unix::fs::symlink, process::Command};
 
-use id_node::data_dir::{DataDir, RuntimeFile};
+use id_discovery::{DataDir, daemon::data_dir::RuntimeFile};
 use id_proto::Network;
 
 use crate::{nodes::Nodes, support};

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use id_node::{AccessList, Node};
+use id_discovery::AccessList;
+use id_node::Node;
 use id_proto::{
     Network,
     iroh_base::{PublicKey, SecretKey},

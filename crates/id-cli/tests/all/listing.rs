@@ -5,7 +5,8 @@ use std::{
     process::Stdio,
 };
 
-use id_node::{AnnounceAddrs, NodeConfig};
+use id_discovery::AnnounceAddrs;
+use id_node::NodeConfig;
 use id_proto::{Network, iroh_base::SecretKey};
 use serde_json::{Value, json};
 use tokio::time::timeout;

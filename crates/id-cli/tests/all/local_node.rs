@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use id_node::data_dir::{SavedSettingsFile, begin_enrolment};
+use id_discovery::daemon::data_dir::{SavedSettingsFile, begin_enrolment};
 use id_proto::Network;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
-use id_node::data_dir::DataDir;
+use id_discovery::DataDir;
 use id_proto::{Network, Ticket};
 use serde_json::json;
 

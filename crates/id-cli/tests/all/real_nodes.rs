@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use id_node::AccessList;
+use id_discovery::AccessList;
 use id_proto::{Network, PeerRef, iroh_base::SecretKey};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};

@@ -8,10 +8,10 @@ use std::{
     time::SystemTime,
 };
 
+use id_discovery::{AccessList, DataDir, SecretSettings};
 use id_harness::Process;
 use id_node::{
-    AccessList, DaemonOptions, Node, NodeConfig, SecretSettings,
-    data_dir::DataDir,
+    DaemonOptions, Node, NodeConfig,
     endpoint::{self, EndpointOptions},
     id_client::Client,
     services::{self, Services},

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeSet, fs};
 
+use id_discovery::{AnnounceAddrs, daemon::data_dir::RuntimeFile};
 use id_node::{
-    AnnounceAddrs, NodeConfig,
-    data_dir::RuntimeFile,
+    NodeConfig,
     http::{HostNames, HttpServer},
 };
 use id_proto::Network;

@@ -2,9 +2,9 @@
 
 use std::{path::Path, sync::Arc};
 
+use id_discovery::{AccessList, DataDir, SecretSettings, daemon::data_dir::RuntimeFile};
 use id_node::{
-    AccessList, DaemonOptions, Node, NodeConfig, SecretSettings,
-    data_dir::{DataDir, RuntimeFile},
+    DaemonOptions, Node, NodeConfig,
     endpoint::{self, EndpointOptions},
 };
 use id_proto::{Network, iroh_base::PublicKey};

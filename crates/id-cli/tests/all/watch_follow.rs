@@ -3,9 +3,9 @@
 
 use std::{path::Path, process::Stdio, sync::Arc, time::Duration};
 
+use id_discovery::{AccessList, DataDir, SecretSettings, daemon::data_dir::RuntimeFile};
 use id_node::{
-    AccessList, DaemonOptions, Node, NodeConfig, SecretSettings,
-    data_dir::{DataDir, RuntimeFile},
+    DaemonOptions, Node, NodeConfig,
     endpoint::{self, EndpointOptions},
     http::HttpServer,
 };

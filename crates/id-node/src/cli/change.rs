@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
-use id_discovery::daemon::enrolment::Stored;
+use id_discovery::daemon::{data_dir::is_used, enrolment::Stored};
 
 use super::{
     logging::note,
@@ -12,10 +12,7 @@ use super::{
     saved::{Update, in_last_network},
     target,
 };
-use crate::{
-    data_dir::is_used,
-    settings::{Change, Changed, Given, Saved, Settings, reloads},
-};
+use crate::settings::{Change, Changed, Given, Saved, Settings, reloads};
 
 /// A validated change.
 pub(crate) struct Plan<'a> {

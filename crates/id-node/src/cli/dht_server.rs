@@ -8,14 +8,16 @@ use std::{
 
 use anyhow::{Context, Result};
 use futures::{FutureExt, future::join_all};
-use id_discovery::daemon::{Supervisor, lookup_host};
+use id_discovery::{
+    DhtBootstrap,
+    daemon::{Supervisor, lookup_host},
+};
 use mainline::{DEFAULT_BOOTSTRAP_NODES, Dht};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use super::Settings;
-use crate::DhtBootstrap;
 
 /// Timeout for resolving one name. Origin: the system resolver's first timeout.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -18,7 +18,14 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use id_discovery::daemon::enrolment::{self, Request, Stored, Transition};
+use id_discovery::{
+    DataDir,
+    daemon::{
+        Roster, data_dir,
+        enrolment::{self, Request, Stored, Transition},
+        text,
+    },
+};
 use id_proto::roster::RosterInvitation;
 
 use self::{
@@ -34,12 +41,9 @@ use super::{
     target,
 };
 use crate::{
-    config_file::LogFormat,
-    data_dir::{self, DataDir},
     endpoint::Relay,
-    roster::Roster,
-    settings::{self, Enrolment, Given, Settings, Start},
-    system_service, text,
+    settings::{self, Enrolment, Given, LogFormat, Settings, Start},
+    system_service,
 };
 
 /// A validated subcommand.

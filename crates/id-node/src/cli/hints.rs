@@ -3,8 +3,9 @@
 use std::io::{self, ErrorKind};
 
 use anyhow::{Error, anyhow};
+use id_discovery::DataDirError;
 
-use crate::{data_dir::DataDirError, settings::Layers};
+use crate::settings::Layers;
 
 /// Appends a hint to errors for which one is known.
 pub(crate) fn with_hint(error: Error) -> Error {

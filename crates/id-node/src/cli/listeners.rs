@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::{Context, Error, Result};
+use id_discovery::DataDir;
 use id_proto::{Tags, hub};
 use tokio::net::TcpListener;
 use tracing::warn;
 
 use crate::{
-    data_dir::DataDir,
     endpoint::{self, EndpointOptions, Hubs},
     http::Listen,
     relay, services,

@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::Result;
+use id_discovery::daemon::text::without_tickets;
 use serde_json::{Value, json};
 use tracing_subscriber::{
     EnvFilter, Registry, fmt,
@@ -22,11 +23,10 @@ use tracing_subscriber::{
 };
 
 use crate::{
-    config_file::{LogFormat, LogLevel},
     endpoint::RelayLogFilter,
     output_queue::OutputQueue,
+    settings::{LogFormat, LogLevel},
     terminal::is_coloured,
-    text::without_tickets,
 };
 
 static STDERR: LazyLock<OutputQueue> = LazyLock::new(|| OutputQueue::spawn(stderr(), dropped_line));

@@ -1,13 +1,16 @@
 //! Puts the data directory into the network of a start.
 
 use anyhow::Result;
-use id_discovery::daemon::enrolment::{self, Stored};
+use id_discovery::{
+    DataDir,
+    daemon::{
+        data_dir::last_network,
+        enrolment::{self, Stored},
+    },
+};
 
 use super::{logging::note, saved::Snapshot, warnings};
-use crate::{
-    data_dir::{DataDir, last_network},
-    settings::Settings,
-};
+use crate::settings::Settings;
 
 /// Records the network of `settings` in `dir`. Returns the settings to run with, which differ if the
 /// saved ones have left or returned with their network.

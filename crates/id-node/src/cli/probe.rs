@@ -8,12 +8,10 @@ use std::{
     path::Path,
 };
 
+use id_discovery::daemon::data_dir::{RuntimeFile, is_locked};
+
 use super::{hints::bind_advice, reload::Response, target};
-use crate::{
-    data_dir::{RuntimeFile, is_locked},
-    http::Listen,
-    settings::Settings,
-};
+use crate::{http::Listen, settings::Settings};
 
 #[derive(Clone, Copy)]
 enum Protocol {

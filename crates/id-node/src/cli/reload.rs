@@ -5,6 +5,10 @@ mod request;
 use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::Result;
+use id_discovery::{
+    AccessList, DataDir,
+    daemon::{ReloadEnd, data_dir::SavedSettingsFile, text::without_tickets},
+};
 use id_proto::Network;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -17,14 +21,12 @@ use super::{
     show::Report,
 };
 use crate::{
-    AccessList, Node, ReloadEnd, cli,
-    data_dir::{DataDir, SavedSettingsFile},
+    Node, cli,
     services::Services,
     settings::{
         Args, FAILURE_TIMEOUT, REMEMBER_GONE, SERVICE, SERVICE_USER, Saved, Settings, TAG, Values,
         reloads,
     },
-    text::without_tickets,
 };
 
 /// The result of the last reload, which `settings.json` carries to `config set`.

@@ -2,6 +2,7 @@
 
 use std::{io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
 
+use id_discovery::{DataDir, DataDirError, daemon::data_dir::RuntimeFile};
 use tokio::{task::spawn_blocking, time::sleep};
 use tracing::warn;
 
@@ -11,10 +12,7 @@ use super::{
     reload::Outcome,
     show::Report,
 };
-use crate::{
-    Node,
-    data_dir::{DataDir, DataDirError, RuntimeFile},
-};
+use crate::Node;
 
 /// Delay before a failed write is retried. Origin: a guess; a write to a full disk fails at once.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

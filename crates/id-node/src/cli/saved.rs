@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use anyhow::Result;
-use id_discovery::daemon::enrolment::Stored;
+use id_discovery::daemon::{
+    data_dir::{SavedSettingsFile, last_network},
+    enrolment::Stored,
+};
 
 use super::logging::note;
-use crate::{
-    data_dir::{SavedSettingsFile, last_network},
-    settings::Saved,
-};
+use crate::settings::Saved;
 
 /// A change of the saved settings. Other processes wait until it is dropped.
 pub(crate) struct Update {

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use id_discovery::daemon::membership::View;
 use sd_notify::NotifyState;
 use tokio::{
     sync::watch::Receiver,
@@ -15,7 +16,7 @@ use tokio::{
 use tracing::warn;
 
 use super::reload::Outcome;
-use crate::{Node, membership::View, output_queue::OutputQueue};
+use crate::{Node, output_queue::OutputQueue};
 
 /// Minimum interval between status lines. Origin: a guess; people read them.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,14 +6,16 @@ use std::{
 };
 
 use anyhow::{Error, Result, anyhow};
-use id_discovery::daemon::enrolment::Stored;
+use id_discovery::daemon::{
+    data_dir::{is_locked, last_network, running_settings},
+    enrolment::Stored,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{logging::filter_by_variable, reload::Outcome, saved::in_last_network};
-use crate::{
-    data_dir::{is_locked, last_network, running_settings},
-    settings::{Given, Options, Origin, Saved, Settings, Values, named_like_settings, opposite},
+use crate::settings::{
+    Given, Options, Origin, Saved, Settings, Values, named_like_settings, opposite,
 };
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.

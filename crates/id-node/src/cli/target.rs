@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
-use id_discovery::daemon::enrolment::Stored;
+use id_discovery::daemon::{
+    data_dir::{RuntimeFile, is_locked, is_used},
+    enrolment::Stored,
+};
 
 use crate::{
-    data_dir::{RuntimeFile, is_locked, is_used},
     settings::{Given, Settings},
     system_service,
 };

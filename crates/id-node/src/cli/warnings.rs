@@ -1,12 +1,10 @@
 //! Warnings about the network and the settings.
 
+use id_discovery::daemon::Member;
 use id_proto::{DEFAULT_TOPIC, Invitation, Network, Tags};
 use tracing::warn;
 
-use crate::{
-    roster::Member,
-    settings::{LanOnly, Settings, named_like_settings},
-};
+use crate::settings::{LanOnly, Settings, named_like_settings};
 
 /// Describes the network for the `network:` startup line, which scripts parse.
 pub(crate) fn describe_network(network: &Network) -> &'static str {
@@ -30,7 +28,7 @@ pub(crate) fn warn_if_open(network: &Network) {
 
 /// Warns if the secret in use can be guessed.
 pub(crate) fn warn_if_weak(network: &Network) {
-    if network.is_private() && crate::config::is_weak_secret(&network.invitation().secret) {
+    if network.is_private() && id_discovery::daemon::is_weak_secret(&network.invitation().secret) {
         warn!(
             event = "weak_secret",
             "the secret is weak: any ticket or mDNS packet lets an attacker guess it offline; \

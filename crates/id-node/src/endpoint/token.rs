@@ -3,8 +3,7 @@
 use std::{env, path::Path};
 
 use anyhow::{Context, Result, ensure};
-
-use crate::config::read_secret;
+use id_discovery::daemon::read_secret;
 
 /// The name of the credential, and of the node's copy in its data directory.
 const FILE: &str = "relay-token";

@@ -23,7 +23,11 @@ use axum::{
 };
 use data_encoding::BASE64;
 use id_client::Graph;
-use id_discovery::daemon::{PROBE_TIMEOUT, stated};
+use id_discovery::daemon::{
+    PROBE_TIMEOUT,
+    membership::{Entry, View},
+    stated,
+};
 use id_proto::{TagError, TagFilter, iroh_base::PublicKey};
 use id_render::{
     Absence, Document, Extras, Header, Peer, Status, Tool,
@@ -37,7 +41,6 @@ use super::{
     ServerState,
     connections::{PermitBody, busy, client},
 };
-use crate::membership::{Entry, View};
 
 /// Maximum number of documents being rendered or sent. Origin: it bounds memory, as the document of
 /// a full table takes 60 MB.

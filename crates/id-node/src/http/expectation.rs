@@ -2,10 +2,9 @@
 
 use std::collections::HashSet;
 
+use id_discovery::daemon::{Roster, membership::View};
 use id_proto::{PeerState, iroh_base::PublicKey};
 use id_render::{Absence, GonePeer};
-
-use crate::{membership::View, roster::Roster};
 
 /// The state of a member without any known announcement, as the metrics name it.
 pub(super) const ABSENT: &str = "absent";

@@ -18,16 +18,18 @@ use axum::{
     http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
-use id_discovery::daemon::{n_tasks, stated};
+use id_discovery::{
+    StandingState,
+    daemon::{
+        membership::{Refusal, RemovalReason, Stats, View},
+        n_tasks, stated,
+    },
+};
 use id_proto::PeerState;
 use iroh_metrics::{Counter, EncodeLabelSet, Family, Gauge, MetricsGroup, MetricsSource, Registry};
 
 use self::members::MemberMetrics;
 use super::ServerState;
-use crate::{
-    StandingState,
-    membership::{Refusal, RemovalReason, Stats, View},
-};
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

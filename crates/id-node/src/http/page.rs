@@ -19,6 +19,7 @@ mod services;
 #[cfg(test)]
 mod tests;
 
+use id_discovery::Standing;
 use id_proto::{DEFAULT_TOPIC, services::Principal};
 use id_render::{Document, Extras, sanitize};
 use maud::{DOCTYPE, Html, html};
@@ -32,7 +33,6 @@ use self::{
     services::Services,
 };
 use super::expectation::Expectation;
-use crate::Standing;
 
 /// Path of the page.
 pub(super) const PATH: &str = "/peers";

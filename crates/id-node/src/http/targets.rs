@@ -21,7 +21,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::{StreamExt, stream};
-use id_discovery::daemon::stated;
+use id_discovery::{
+    DataDir,
+    daemon::{membership::View, stated},
+};
 use id_proto::{PeerState, SignedAnnouncement};
 use serde::Serialize;
 use tokio::{
@@ -38,7 +41,6 @@ use self::{
     probe::Prober,
 };
 use super::{ServerState, documents::respond};
-use crate::{data_dir::DataDir, membership::View};
 
 /// Maximum number of peers checked at once. Origin: each takes up to ten sockets.
 const MAX_CHECKS: usize = 16;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_discovery::daemon::{Entitlements, Responder, stated};
+use id_discovery::daemon::{Entitlements, Responder, membership::View, stated};
 use id_proto::{
     PeerState, SignedAnnouncement,
     iroh_base::PublicKey,
@@ -14,7 +14,6 @@ use id_proto::{
 use id_render::{add_last_hosts, is_intermittent};
 
 use super::access::{self, Identity, is_same};
-use crate::membership::View;
 
 #[derive(Debug)]
 pub(super) struct Directory {

@@ -11,6 +11,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use clap_complete::Shell;
+use id_discovery::daemon::text::{without_line_end, without_tickets};
 
 use super::{
     change::Change,
@@ -19,10 +20,7 @@ use super::{
     options::Options,
     table::{SETTINGS, Setting},
 };
-use crate::{
-    terminal::is_coloured,
-    text::{without_line_end, without_tickets},
-};
+use crate::terminal::is_coloured;
 
 const AFTER_LONG_HELP: &str = "\
 Examples:

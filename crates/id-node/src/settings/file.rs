@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeMap, fmt, io, ops::Range, path::Path};
 
+use id_discovery::daemon::text;
+
 use super::{
     kinds::InvalidValue,
-    options::Options as ConfigFile,
+    options::Options,
     service_list::ServiceList,
     table::{Layer, Setting},
 };
-use crate::text;
 
 /// Maximum size of a configuration file, in bytes. Origin: fits 1,000 listed peers with long
 /// comments, and keeps the parser below 128 MiB for any input.
@@ -51,7 +52,7 @@ impl fmt::Display for Key<'_> {
     }
 }
 
-impl ConfigFile {
+impl Options {
     /// Reads and parses a file.
     ///
     /// # Errors
@@ -65,7 +66,7 @@ impl ConfigFile {
     ///
     /// # Errors
     ///
-    /// See [`ConfigFile::read`].
+    /// See [`Options::read`].
     pub fn read_with_lines(path: &Path) -> Result<(Self, KeyLines), ConfigFileError> {
         read(path).map(|it| (it.layer.options(), it.lines))
     }
@@ -179,13 +180,13 @@ mod tests {
     use super::*;
 
     fn error(text: &str) -> String {
-        ConfigFile::parse(text).unwrap_err().to_string()
+        Options::parse(text).unwrap_err().to_string()
     }
 
     #[test]
     fn array_equals_comma_separated_string() {
-        let list = ConfigFile::parse("bootstrap = [\"a\", \"b\"]").unwrap();
-        let text = ConfigFile::parse("bootstrap = \"a,b\"").unwrap();
+        let list = Options::parse("bootstrap = [\"a\", \"b\"]").unwrap();
+        let text = Options::parse("bootstrap = \"a,b\"").unwrap();
         assert_eq!(list.bootstrap, text.bootstrap);
         assert_eq!(list.bootstrap.as_deref(), Some("a,b"));
     }
@@ -220,15 +221,15 @@ mod tests {
         for wrong in ["topic-secret = 8675309", "topic-secret = [\"8675309\"]"] {
             assert_eq!(error(wrong), "line 1: topic-secret: expected a string");
         }
-        let config = ConfigFile::parse("topic-secret = \"8675309\"").unwrap();
+        let config = Options::parse("topic-secret = \"8675309\"").unwrap();
         assert!(!format!("{config:?}").contains("8675309"));
     }
 
     #[test]
     fn oversized_file_is_rejected() {
         let longest = "#".repeat(MAX_CONFIG_LEN);
-        assert!(ConfigFile::parse(&longest).is_ok());
-        let error = ConfigFile::parse(&(longest + "#")).unwrap_err();
+        assert!(Options::parse(&longest).is_ok());
+        let error = Options::parse(&(longest + "#")).unwrap_err();
         assert!(matches!(error, ConfigFileError::TooLong));
     }
 }

@@ -11,6 +11,7 @@ use clap::{
     builder::{OsStr, Resettable},
     error::ErrorKind,
 };
+use id_discovery::daemon::text::without_line_end;
 use id_proto::limits::MAX_NAME_LEN;
 
 use super::{
@@ -24,7 +25,6 @@ use super::{
     options::Options,
     table::{Layer, SETTINGS, SavedBy, Setting},
 };
-use crate::text::without_line_end;
 
 /// The flags and environment variables, which are fixed for the life of the process.
 #[derive(Debug, Clone)]

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use id_discovery::daemon::text::{seen, without_tickets};
 use id_proto::Network;
 
 use super::table::{Layer, SETTINGS, Setting};
-use crate::text::{seen, without_tickets};
 
 /// An entry of a list, a tag, a service, or the whole value of any other setting.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use id_discovery::daemon::data_dir;
 use id_proto::{Network, PeerRef, iroh_base::PublicKey};
 
 use super::{Options, bootstrap_list};
-use crate::{data_dir, endpoint::Relay};
+use crate::endpoint::Relay;
 
 /// The peers that a node can find only on its local network. `Display` names the remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,11 +70,10 @@ impl fmt::Display for LanOnly {
 
 #[cfg(test)]
 mod tests {
+    use id_discovery::DhtBootstrap;
+
     use super::*;
-    use crate::{
-        DhtBootstrap,
-        settings::{Given, Settings},
-    };
+    use crate::settings::{Given, Settings};
 
     const ID: &str = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
 

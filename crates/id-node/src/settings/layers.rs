@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use id_discovery::daemon::data_dir::{as_created, default_data_dir};
 use id_proto::Network;
 
 use super::{
@@ -20,7 +21,6 @@ use super::{
     saved::Saved,
     table::{Layer, SETTINGS, Setting},
 };
-use crate::data_dir::{as_created, default_data_dir};
 
 /// The origin of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]

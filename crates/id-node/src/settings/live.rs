@@ -8,18 +8,16 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
+use id_discovery::{
+    AccessList, DataDir, DataDirError,
+    daemon::{MAX_LIST_LEN, check_name, parse_ids, parse_list},
+};
 use id_proto::{
     Network,
     iroh_base::{EndpointAddr, PublicKey},
 };
 
 use super::{log::LogLevel, options::Options, parse_bootstrap};
-use crate::{
-    AccessList,
-    access::{MAX_LIST_LEN, parse_ids, parse_list},
-    config::check_name,
-    data_dir::{DataDir, DataDirError},
-};
 
 /// The keys of the options behind [`Live`].
 pub const KEYS: [&str; 9] = [

@@ -6,6 +6,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use id_discovery::daemon::{
+    data_dir, read_secret,
+    text::{ambiguity, seen},
+};
 use id_proto::{
     DEFAULT_SECRET, DEFAULT_TOPIC, Invitation, Network, NetworkTag, PeerRef, SignedKeyring, Ticket,
 };
@@ -14,11 +18,6 @@ use super::{
     bootstrap_list,
     layers::{Layers, Origin},
     options::Options,
-};
-use crate::{
-    config::read_secret,
-    data_dir,
-    text::{ambiguity, seen},
 };
 
 pub(super) const CREDENTIALS_DIRECTORY: &str = "CREDENTIALS_DIRECTORY";

@@ -3,6 +3,7 @@
 use std::{fmt, net::SocketAddr, path::PathBuf};
 
 use clap::{ArgMatches, Command, FromArgMatches};
+use id_discovery::AnnounceAddrs;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_json::Value;
 
@@ -10,7 +11,7 @@ use super::{
     log::{LogFormat, LogLevel},
     table::{Layer, SETTINGS, Setting},
 };
-use crate::{AnnounceAddrs, endpoint::Relay, http_address::Listen};
+use crate::{endpoint::Relay, http_address::Listen};
 
 /// The options that a flag, a variable or a key of the configuration file can set.
 ///

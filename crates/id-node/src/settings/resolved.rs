@@ -7,7 +7,14 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_discovery::daemon::{HostConfig, SecretSettings};
+use id_discovery::{
+    AccessList, AnnounceAddrs, DataDirError, DhtBootstrap, MembershipConfig, SecretSettings,
+    daemon::{
+        HostConfig,
+        data_dir::{last_network, pending_enrolment},
+        parse_dns_names,
+    },
+};
 use id_proto::{DEFAULT_TOPIC, Network, PeerRef, Tags, limits::INTERVAL_SECS};
 
 use super::{
@@ -27,12 +34,8 @@ use super::{
     table::Layer,
 };
 use crate::{
-    AccessList, AnnounceAddrs, DhtBootstrap,
-    config::parse_dns_names,
-    data_dir::{DataDirError, last_network, pending_enrolment},
     endpoint::Relay,
     http_address::{HostNames, Listen},
-    membership::MembershipConfig,
     settings,
 };
 

@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use id_discovery::daemon::data_dir::{SavedSettingsFile, last_network};
 use id_proto::Network;
 use serde_json::Value;
 
@@ -23,10 +24,7 @@ use super::{
     reapply,
     table::{Layer, SETTINGS, SavedBy, Setting},
 };
-use crate::{
-    data_dir::{SavedSettingsFile, last_network},
-    endpoint::Relay,
-};
+use crate::endpoint::Relay;
 
 const HEADER: &str = "\
 # Saved by `id-node init`, `join` and `config set`, which rewrite this file.

@@ -11,6 +11,7 @@ use std::{
 };
 
 use clap::{Arg, ArgMatches};
+use id_discovery::AnnounceAddrs;
 use id_proto::limits::DEFAULT_FAILURE_TIMEOUT;
 use serde_json::Value;
 
@@ -24,7 +25,7 @@ use super::{
     service_list::ServiceList,
     tags::TagList,
 };
-use crate::{AnnounceAddrs, endpoint::Relay, http_address::Listen};
+use crate::{endpoint::Relay, http_address::Listen};
 
 /// A setting, with the operations on its field of a [`Layer`].
 pub(super) struct Setting {

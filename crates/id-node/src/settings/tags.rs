@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Result, bail};
 use clap::{Arg, ArgMatches};
+use id_discovery::daemon::text::seen;
 use id_proto::{Network, TagError, Tags, tag_list};
 use id_render::{IP_TAG, PORT_TAG};
 use serde_json::Value;
@@ -15,7 +16,6 @@ use super::{
     kinds::{InvalidValue, Kind, Repeatable, TomlValue, occurrences, text_of},
     table::SETTINGS,
 };
-use crate::text::seen;
 
 /// The value of the setting `tag`.
 #[derive(Clone)]

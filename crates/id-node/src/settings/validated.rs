@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::SocketAddrV4, num::NonZeroU32, path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use id_discovery::daemon::MAX_ADVERTISED;
+use id_discovery::daemon::{MAX_ADVERTISED, parse_ids};
 use id_proto::{HostPort, Network, Tags, iroh_base::PublicKey};
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
     table::Layer,
     tags::{self, TagList},
 };
-use crate::{access::parse_ids, services};
+use crate::services;
 
 impl Layers {
     /// Returns the validated tags.

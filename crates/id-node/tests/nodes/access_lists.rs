@@ -3,14 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::TryStreamExt;
+use id_discovery::{
+    AccessList,
+    daemon::{
+        ReloadEnd,
+        membership::{Refusal, RemovalReason, View},
+    },
+};
 use id_node::{
-    AccessList, Node, NodeConfig, ReloadEnd,
+    Node, NodeConfig,
     id_client::{
         Client, FailKind,
         id_proto::{Network, Source, iroh_base::PublicKey, version::META_ALPN},
     },
     iroh::{SecretKey, endpoint::ConnectionError},
-    membership::{Refusal, RemovalReason, View},
 };
 
 use crate::lab::{Lab, addr, awaited, known_ids, knows, lab, through, until};

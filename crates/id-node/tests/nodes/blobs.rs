@@ -3,8 +3,9 @@
 use std::{fs, path::Path};
 
 use futures::{StreamExt, TryStreamExt};
+use id_discovery::{AccessList, BlobStore, daemon::membership::View};
 use id_node::{
-    AccessList, BlobStore, Node, NodeConfig,
+    Node, NodeConfig,
     id_client::{
         AskError, Client, FailKind, Session,
         id_proto::{
@@ -12,7 +13,6 @@ use id_node::{
         },
     },
     iroh::Endpoint,
-    membership::View,
 };
 use iroh_blobs::{
     Hash,

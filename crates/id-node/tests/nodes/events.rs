@@ -9,9 +9,9 @@ use id_node::{
         id_proto::{Network, iroh_base::PublicKey},
     },
     iroh::SecretKey,
-    membership::View,
 };
 
+use id_discovery::daemon::membership::View;
 use tokio::time::timeout;
 
 use crate::lab::{Lab, TIMEOUT, addr, all_know_all, awaited, entry, lab, through, until};

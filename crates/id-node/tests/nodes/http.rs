@@ -9,11 +9,11 @@ mod targets;
 
 use std::{collections::BTreeSet, time::Duration};
 
+use id_discovery::daemon::membership::View;
 use id_node::{
     NodeConfig,
     id_client::id_proto::{Network, SignedAnnouncement},
     iroh::SecretKey,
-    membership::View,
 };
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;

@@ -67,7 +67,10 @@ async fn damaged_files_are_fetched_again_after_a_missed_change() {
             awaited("the operator", back.id.find(|peer| peer.id == office.node.id())).await;
             assert_eq!(back.id.id(), id);
             back.stop().await;
-            assert!(id_node::data_dir::roster(home.path(), 0).is_some(), "{name} has no roster");
+            assert!(
+                id_discovery::daemon::data_dir::roster(home.path(), 0).is_some(),
+                "{name} has no roster"
+            );
         }
     })
     .await;

@@ -9,12 +9,12 @@ use std::{
 };
 
 use futures::{FutureExt, future::join_all};
+use id_discovery::daemon::membership::{Entry, View};
 use id_node::{
     Node, NodeConfig,
     endpoint::{self, EndpointOptions, Relay},
     id_client::id_proto::{Network, iroh_base::PublicKey},
     iroh::{Endpoint, EndpointAddr, SecretKey},
-    membership::{Entry, View},
 };
 use tokio::time::timeout;
 

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures::TryStreamExt;
+use id_discovery::{AccessList, Discovery};
 use id_node::{
-    AccessList, Discovery, Node, NodeConfig, Observer, PeerEvent, PeerEvents,
+    Node, NodeConfig, Observer, PeerEvent, PeerEvents,
     id_client::{
         Client, Crawler, FailKind, Limits,
         id_proto::{Network, SignedAnnouncement, TagSet, Tags, limits::MAX_TAGS_WAIT},

@@ -2,11 +2,10 @@
 
 use std::{sync::Arc, time::Instant};
 
+use id_discovery::{DataDir, daemon::membership::RemovalReason};
 use id_node::{
     Node, NodeConfig,
-    data_dir::DataDir,
     id_client::id_proto::{Network, Source, Statement},
-    membership::RemovalReason,
 };
 
 use crate::lab::{all_know_all, entry, fast, ids, known_ids, knows, lab, private, through, until};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
+use id_discovery::{AccessList, Discovery, NodeError};
 use id_node::{
-    AccessList, Discovery, NodeError,
     id_client::{
         Client, FailKind,
         id_proto::{Network, Tags, iroh_base::PublicKey},

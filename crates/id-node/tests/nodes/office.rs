@@ -2,9 +2,12 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use id_discovery::{Builder, Connections, DataDir, Discovery, Invitation, daemon::enrolment};
+use id_discovery::{
+    AccessList, Builder, Connections, DataDir, Discovery, Invitation, SecretSettings,
+    daemon::enrolment,
+};
 use id_node::{
-    AccessList, Node, NodeConfig, SecretSettings,
+    Node, NodeConfig,
     id_client::{
         Client, Session,
         id_proto::{
@@ -80,7 +83,7 @@ impl Office {
         let (key, name) = (SecretKey::generate(), Some(name.to_owned()));
         let invite = RosterChange::Invite { key: key.public(), name, valid_secs, lease_secs };
         awaited("the invitation", self.session().await.change_roster(&invite)).await.unwrap();
-        let roster = id_node::data_dir::roster(self.home.path(), 0).unwrap().id();
+        let roster = id_discovery::daemon::data_dir::roster(self.home.path(), 0).unwrap().id();
         let invitation = RosterInvitation { roster, key, peers: vec![self.node.endpoint().addr()] };
         invitation.to_string().parse().unwrap()
     }

@@ -1,8 +1,9 @@
 //! Importing peers into a node as an operator.
 
 use futures::TryStreamExt;
+use id_discovery::AccessList;
 use id_node::{
-    AccessList, Node, NodeConfig,
+    Node, NodeConfig,
     id_client::{
         Client, FailKind,
         id_proto::{DiscoverReport, Network, SignedAnnouncement, Source},

@@ -3,8 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, future, stream};
+use id_discovery::{Discovery, GossipError, GossipReceiver, NodeError, RegisterError};
 use id_node::{
-    Discovery, GossipError, GossipReceiver, NodeError, PeerEvent, PeerEvents, RegisterError,
+    PeerEvent, PeerEvents,
     id_client::id_proto::{Network, Tags, iroh_base::PublicKey},
     iroh::{
         Endpoint, SecretKey,
@@ -300,7 +301,7 @@ async fn talk_in_topic(n_members: usize, n_messages: u32) {
             programs.push(Program::start(lab, "member", &[&programs[0]]).await);
         }
         let topic = [7; 32];
-        let is_member = |peer: &id_node::Peer| peer.tag("role") == Some("member");
+        let is_member = |peer: &id_discovery::Peer| peer.tag("role") == Some("member");
         let topics = programs.iter().map(|it| it.id.join_topic(topic, is_member).unwrap());
         let (senders, mut receivers): (Vec<_>, Vec<_>) = topics.map(|it| it.split()).unzip();
         for receiver in &mut receivers {

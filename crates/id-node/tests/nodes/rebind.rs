@@ -5,8 +5,9 @@ use std::{
     time::Duration,
 };
 
+use id_discovery::Discovery;
 use id_node::{
-    Discovery, Node,
+    Node,
     endpoint::{self, EndpointOptions},
     iroh::{Endpoint, protocol::Router},
 };

@@ -1,8 +1,8 @@
 //! Applications without an iroh router.
 
-use id_discovery::ConnectMemberError;
+use id_discovery::{ConnectMemberError, Connections, Discovery, RegisterError};
 use id_node::{
-    Connections, Discovery, PeerEvent, RegisterError,
+    PeerEvent,
     id_client::{Client, FailKind, connect, id_proto::Network},
     iroh::{EndpointAddr, protocol::Router},
 };

@@ -3,10 +3,9 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use id_discovery::{Discovery, PeerEvent};
+use id_discovery::{AccessList, BlobStore, DataDir, Discovery, PeerEvent, SecretSettings};
 use id_node::{
-    AccessList, BlobStore, DaemonOptions, Node, NodeConfig, SecretSettings,
-    data_dir::DataDir,
+    DaemonOptions, Node, NodeConfig,
     id_client::{
         Client, FailKind, ToldKeyring,
         id_proto::{Exclusion, Network, SecretChange, iroh_base::PublicKey, roster::RosterChange},

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use id_discovery::{AnnounceAddrs, Discovery, NodeError};
 use id_node::{
-    AnnounceAddrs, Discovery, Node, NodeConfig, NodeError,
+    Node, NodeConfig,
     id_client::{
         Client,
         id_proto::{

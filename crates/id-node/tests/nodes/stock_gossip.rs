@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures::StreamExt;
+use id_discovery::Discovery;
 use id_node::{
-    Discovery,
     id_client::id_proto::{GossipMessage, Network},
     iroh::{address_lookup::memory::MemoryLookup, protocol::Router},
 };
@@ -111,7 +111,7 @@ async fn stock(lab: &Lab, knows: &Discovery) -> (Gossip, Router) {
 
 /// Checks that each side receives all of the other's messages.
 async fn talk(
-    (our_sender, our_receiver): &mut (id_node::GossipSender, id_node::GossipReceiver),
+    (our_sender, our_receiver): &mut (id_discovery::GossipSender, id_discovery::GossipReceiver),
     (sender, receiver): &mut (GossipSender, GossipReceiver),
 ) {
     for _ in 0..N_MESSAGES / WINDOW {

@@ -10,9 +10,13 @@ use std::{
 };
 
 use futures::future::join_all;
+use id_discovery::{BlobStore, Discovery};
 use id_node::{
-    BlobStore, Discovery, Node, NodeConfig,
-    id_client::{Client, id_proto::Network, id_proto::version::META_ALPN},
+    Node, NodeConfig,
+    id_client::{
+        Client,
+        id_proto::{Network, version::META_ALPN},
+    },
     iroh::{
         Endpoint, EndpointAddr, RelayMode,
         endpoint::{Connection, SendStream, presets},

@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt, stream::BoxStream};
-use id_discovery::{BlobStore, DhtBootstrap, Discovery, Network};
+use id_discovery::{BlobStore, DhtBootstrap, Discovery, Network, daemon::HostConfig};
 use id_node::{
-    DaemonOptions, HostConfig, Node, NodeConfig,
+    DaemonOptions, Node, NodeConfig,
     iroh::{
         PublicKey, SecretKey,
         address_lookup::{AddressLookup, Error, Item},
@@ -39,7 +39,7 @@ async fn node(lab: &Lab, dht: Option<DhtBootstrap>) -> Node {
     let config = NodeConfig {
         dht,
         blobs: Some(BlobStore::Memory),
-        announce_addrs: id_node::AnnounceAddrs::All,
+        announce_addrs: id_discovery::AnnounceAddrs::All,
         ..NodeConfig::new(Network::public())
     };
     let hosts = HostConfig { advertise: vec!["localhost".parse().unwrap()], ..Default::default() };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use id_discovery::daemon::membership::{Refusal, View};
 use id_node::{
     Node,
     id_client::id_proto::{
@@ -9,7 +10,6 @@ use id_node::{
         limits::{MAX_CLOCK_SKEW, MAX_GOSSIP_LEN, MAX_SIGNED_LEN},
     },
     iroh::SecretKey,
-    membership::{Refusal, View},
 };
 
 use crate::{

@@ -7,8 +7,8 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
+use id_discovery::daemon::data_dir::operator_key;
 use id_node::{
-    data_dir::operator_key,
     id_client::{
         FailKind, Session,
         id_proto::{BlobHash, BlobKey, BlobName, IfTaken, iroh_base::SecretKey},

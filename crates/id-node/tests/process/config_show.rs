@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use id_node::{
-    config_file::ConfigFile,
     id_client::id_proto::{Invitation, Network, Ticket, iroh_base::SecretKey},
+    settings::Options,
 };
 use serde_json::{Value, json};
 
@@ -182,7 +182,7 @@ async fn example_config_lists_every_key_and_sets_none() {
     let is_setting = |line: &&str| !line.starts_with(' ') && line.contains(" = ");
     let lines = text.lines().filter_map(|line| line.strip_prefix('#')).filter(is_setting);
     let all = lines.collect::<Vec<_>>().join("\n");
-    ConfigFile::parse(&all).unwrap();
+    Options::parse(&all).unwrap();
     let named = toml::from_str::<toml::Table>(&all).unwrap();
     let keys = settings.keys().cloned().collect::<BTreeSet<_>>();
     assert_eq!(named.keys().map(|it| released_key(it)).collect::<BTreeSet<_>>(), keys);

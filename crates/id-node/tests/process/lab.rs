@@ -8,9 +8,9 @@ use std::{
 };
 
 use futures::{TryStream, TryStreamExt, future::BoxFuture};
+use id_discovery::daemon::data_dir::RuntimeFile;
 use id_harness::{Process, Program};
 use id_node::{
-    data_dir::RuntimeFile,
     endpoint::{self, EndpointOptions},
     id_client::{
         AskError, Client, Whoami,

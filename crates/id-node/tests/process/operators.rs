@@ -3,12 +3,10 @@
 use std::fs;
 
 use futures::TryStreamExt;
-use id_node::{
-    data_dir::operator_key,
-    id_client::{
-        AskError, FailKind,
-        id_proto::{DiscoverReport, Source, iroh_base::SecretKey},
-    },
+use id_discovery::daemon::data_dir::operator_key;
+use id_node::id_client::{
+    AskError, FailKind,
+    id_proto::{DiscoverReport, Source, iroh_base::SecretKey},
 };
 
 use crate::lab::{Asking, PUBLIC, Running, asking, at, ephemeral};

@@ -3,8 +3,8 @@
 use std::{fs, net::TcpListener, path::Path};
 
 use futures::{SinkExt, StreamExt};
+use id_discovery::daemon::data_dir::last_network;
 use id_node::{
-    data_dir::last_network,
     id_client::{
         Hubs, crypto_provider,
         hub_internals::{Login, Uplinks},

@@ -12,8 +12,8 @@ use std::{
 };
 
 use futures::TryStreamExt;
+use id_discovery::{DataDir, daemon::data_dir};
 use id_node::{
-    data_dir::{self, DataDir},
     id_client::id_proto::{Network, iroh_base::PublicKey},
     settings,
 };

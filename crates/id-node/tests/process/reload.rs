@@ -2,12 +2,10 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-use id_node::{
-    data_dir::cli_key,
-    id_client::{
-        FailKind,
-        id_proto::iroh_base::{PublicKey, SecretKey},
-    },
+use id_discovery::daemon::data_dir::cli_key;
+use id_node::id_client::{
+    FailKind,
+    id_proto::iroh_base::{PublicKey, SecretKey},
 };
 use tempfile::TempDir;
 use tokio::time::timeout;

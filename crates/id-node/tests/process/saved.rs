@@ -3,10 +3,8 @@
 use std::{fs, net::UdpSocket, path::Path};
 
 use futures::future::join_all;
-use id_node::{
-    data_dir::{DataDir, RuntimeFile},
-    id_client::id_proto::{Invitation, Network, Ticket},
-};
+use id_discovery::{DataDir, daemon::data_dir::RuntimeFile};
+use id_node::id_client::id_proto::{Invitation, Network, Ticket};
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 

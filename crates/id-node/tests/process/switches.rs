@@ -2,10 +2,8 @@
 
 use std::{fs, path::Path};
 
-use id_node::{
-    data_dir::{DataDir, last_network},
-    id_client::id_proto::{Network, Ticket},
-};
+use id_discovery::{DataDir, daemon::data_dir::last_network};
+use id_node::id_client::id_proto::{Network, Ticket};
 use serde_json::{Value, json};
 use tempfile::tempdir;
 

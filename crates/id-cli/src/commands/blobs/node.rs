@@ -308,8 +308,9 @@ mod tests {
     use std::time::Duration;
 
     use id_client::id_proto::iroh_base::SecretKey;
+    use id_discovery::{AccessList, BlobStore};
     use id_node::{
-        AccessList, BlobStore, Node, NodeConfig,
+        Node, NodeConfig,
         endpoint::{self, EndpointOptions},
     };
 

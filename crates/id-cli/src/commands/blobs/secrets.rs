@@ -9,12 +9,11 @@ use std::{
 };
 
 use id_client::id_proto::{DEFAULT_SECRET, Network, Ticket, roster::RosterInvitation};
-use id_node::{
-    config_file::MAX_CONFIG_LEN,
+use id_discovery::daemon::{
     data_dir::{default_data_dir, keyring, last_network, running_settings},
-    settings::{ACCEPT_SECRET_FILE, Given, Options},
     text,
 };
+use id_node::settings::{ACCEPT_SECRET_FILE, Given, MAX_CONFIG_LEN, Options};
 use serde_json::Value;
 
 use super::archive::has_data_dir;

@@ -7,9 +7,14 @@ use std::{
     time::Duration,
 };
 
+use id_discovery::{
+    DataDirError, DhtBootstrap,
+    daemon::{
+        checkup,
+        data_dir::{RuntimeFile, read_key},
+    },
+};
 use id_node::{
-    DhtBootstrap, checkup,
-    data_dir::{DataDirError, RuntimeFile, read_key},
     endpoint::{Relay, configured_proxy},
     settings::Settings,
 };
@@ -30,10 +35,10 @@ pub(super) fn config(settings: &Settings, is_trial: bool) -> Config {
         topic: network.topic().to_owned(),
         tag: network.tag().to_string(),
         is_private: network.is_private(),
-        has_weak_secret: id_node::config::is_weak_secret(&secret_in_use(settings)),
+        has_weak_secret: id_discovery::daemon::is_weak_secret(&secret_in_use(settings)),
         gossip: settings.gossip,
         expects_node: !is_trial
-            && settings.data_dir.as_deref().is_some_and(id_node::data_dir::is_used),
+            && settings.data_dir.as_deref().is_some_and(id_discovery::daemon::data_dir::is_used),
         is_local: settings.bind.is_some_and(|addr| addr.ip().is_loopback()),
         third_parties: third_parties(settings),
         lan_only: id_node::settings::LanOnly::of(&settings.in_force(), network),
@@ -43,8 +48,10 @@ pub(super) fn config(settings: &Settings, is_trial: bool) -> Config {
 /// Returns the configured secret, or its successor if it was replaced.
 fn secret_in_use(settings: &Settings) -> String {
     let (configured, dir) = (&settings.network, settings.data_dir.as_deref());
-    let dir = dir.filter(|dir| id_node::data_dir::secret_history(dir).is_removed(configured.tag()));
-    let successor = dir.and_then(|dir| id_node::data_dir::last_network(dir).ok()?);
+    let dir = dir.filter(|dir| {
+        id_discovery::daemon::data_dir::secret_history(dir).is_removed(configured.tag())
+    });
+    let successor = dir.and_then(|dir| id_discovery::daemon::data_dir::last_network(dir).ok()?);
     successor.unwrap_or_else(|| configured.invitation()).secret
 }
 

@@ -6,7 +6,8 @@ use std::{
 };
 
 use futures::future::join_all;
-use id_node::{check_names, checkup, endpoint::configured_proxy, lookup_host};
+use id_discovery::daemon::{check_names, checkup, lookup_host};
+use id_node::endpoint::configured_proxy;
 use tokio::time::timeout;
 
 use super::DoctorRun;

@@ -13,7 +13,7 @@ use id_client::{
         iroh_base::{EndpointAddr, PublicKey},
     },
 };
-use id_node::{data_dir::RuntimeFile, resolve_seed};
+use id_discovery::daemon::{data_dir::RuntimeFile, resolve_seed};
 use tokio::time::{sleep, timeout};
 
 use super::{AsNode, DoctorRun, within};
@@ -52,7 +52,7 @@ async fn status(doctor: &DoctorRun, runtime: &RuntimeFile) -> Result<OwnStatus, 
     let whoami = session.whoami().await?;
     let mut report = session.status().await?;
     Ok(OwnStatus {
-        standing: id_node::Standing::take_from(&mut report.channels),
+        standing: id_discovery::Standing::take_from(&mut report.channels),
         node_id: runtime.node_id,
         versions: whoami.protocol_versions,
         agent: whoami.about.map(|about| about.agent),

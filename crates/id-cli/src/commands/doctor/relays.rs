@@ -4,11 +4,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use id_client::iroh::{Endpoint, RelayUrl, Watcher, endpoint::RelayStatus};
-use id_node::{
-    checkup::seconds_ahead,
-    endpoint::{Relay as Chosen, configured_proxy},
-    lookup_host,
-};
+use id_discovery::daemon::{checkup::seconds_ahead, lookup_host};
+use id_node::endpoint::{Relay as Chosen, configured_proxy};
 use tokio::{
     net::TcpStream,
     time::{sleep, timeout},

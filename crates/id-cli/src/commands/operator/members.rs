@@ -18,7 +18,7 @@ use id_client::{
         roster::{Summary, Unfinished},
     },
 };
-use id_node::{data_dir::SecretHistory, roster::Roster};
+use id_discovery::daemon::{Roster, data_dir::SecretHistory};
 use id_render::sanitize;
 
 use crate::{

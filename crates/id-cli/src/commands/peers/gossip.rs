@@ -11,10 +11,11 @@ use id_client::{
     AddressPolicy, AskError, FailKind, Hubs, StandingState, StartNode, StopReason, Verdict,
     id_proto::{PeerEntry, SignedAnnouncement, Source, iroh_base::EndpointAddr},
 };
-use id_node::{DhtBootstrap, HostConfig, NodeConfig, Observer, endpoint::Relay};
+use id_node::{NodeConfig, Observer, endpoint::Relay};
 use tokio::time::{Instant, interval, sleep_until, timeout};
 
 use super::{Outcome, Search, Silence};
+use id_discovery::{DhtBootstrap, daemon::HostConfig};
 use id_render::{Absence, Document, Extras, Header, model::Heard};
 
 use crate::{commands::node_state::absence, exit::CliError, stderr};

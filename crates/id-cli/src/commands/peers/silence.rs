@@ -1,7 +1,7 @@
 //! Why a listener receives no announcement.
 
 use id_client::iroh::{Endpoint, Watcher};
-use id_node::checkup::DhtContact;
+use id_discovery::daemon::checkup::DhtContact;
 
 /// The cause of an empty list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

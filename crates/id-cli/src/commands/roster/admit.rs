@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use id_client::id_proto::iroh_base::PublicKey;
-use id_node::roster::Roster;
+use id_discovery::daemon::Roster;
 use id_render::sanitize;
 
 use crate::{

@@ -7,7 +7,7 @@ use id_client::id_proto::{
     iroh_base::PublicKey,
     roster::{Admission, RosterChange},
 };
-use id_node::{config::check_name, roster::name_key};
+use id_discovery::daemon::{check_name, name_key};
 use id_render::sanitize;
 
 use super::{ambiguous, revoke_all_but};

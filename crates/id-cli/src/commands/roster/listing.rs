@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
 use id_client::id_proto::{PeerState, iroh_base::PublicKey};
-use id_node::roster::{Invite, InviteState, Roster};
+use id_discovery::daemon::{Invite, InviteState, Roster};
 use id_render::{
     model::{Tool, generated_at},
     sanitize,
@@ -253,7 +253,7 @@ impl<'a> Listing<'a> {
     }
 
     fn former(&self) -> Vec<NodeInfo<'a>> {
-        let info = |(id, former): (&PublicKey, &'a id_node::roster::Former)| NodeInfo {
+        let info = |(id, former): (&PublicKey, &'a id_discovery::daemon::Former)| NodeInfo {
             node_id: id.to_string(),
             name: former.name.as_deref(),
             state: former.why.as_str(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use id_node::roster::{Expiring, RekeyPlan, Roster};
+use id_discovery::daemon::{Expiring, RekeyPlan, Roster};
 
 use super::listing::invitation_label;
 use crate::{clock::unix_now, commands::operator::Secrets, output::short_duration, stderr};

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::Result;
 use id_client::id_proto::{iroh_base::PublicKey, roster::RosterChange};
-use id_node::roster::{InviteState, Roster};
+use id_discovery::daemon::{InviteState, Roster};
 
 use super::{ambiguous, listing::invitation_label, presence::Presence};
 use crate::{

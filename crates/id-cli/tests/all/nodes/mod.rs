@@ -3,9 +3,9 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr, time::Duration};
 
+use id_discovery::{AccessList, BlobStore, DataDir, daemon::data_dir::RuntimeFile};
 use id_node::{
-    AccessList, BlobStore, Node, NodeConfig,
-    data_dir::{DataDir, RuntimeFile},
+    Node, NodeConfig,
     endpoint::{self, EndpointOptions},
 };
 use id_proto::Network;

@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use id_discovery::daemon::text;
 use id_proto::roster::RosterInvitation;
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -15,7 +16,6 @@ use crate::{
     Node,
     cli::{hints::with_owner_hint, logging::note},
     settings::{Enrolment, Given, Join},
-    text,
 };
 
 const VARIABLE: &str = "ID_NODE_INVITATION";

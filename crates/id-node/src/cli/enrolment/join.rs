@@ -4,8 +4,11 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::{
-    EnrolError, Standing, StandingState,
-    daemon::enrolment::{self, Request, Search, Sponsor, Stored, Transition},
+    DataDir, EnrolError, Standing, StandingState,
+    daemon::{
+        data_dir::{self, RuntimeFile},
+        enrolment::{self, Request, Search, Sponsor, Stored, Transition},
+    },
     id_client::Client,
 };
 use id_proto::{
@@ -18,7 +21,6 @@ use tokio::time::timeout;
 use super::{Confirmation, Plan, SharedSecret, Target, relay};
 use crate::{
     cli::{hints, logging::note, saved::Snapshot},
-    data_dir::{self, DataDir, RuntimeFile},
     endpoint::{self, EndpointOptions, Relay},
     settings::{self, Given, Settings},
 };

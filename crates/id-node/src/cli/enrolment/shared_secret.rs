@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use id_discovery::daemon::enrolment::Stored;
+use id_discovery::{
+    DataDir,
+    daemon::{data_dir::keyring, enrolment::Stored},
+};
 use id_proto::{Network, Ticket};
 
 use super::confirmation::Confirmation;
-use crate::{
-    data_dir::{DataDir, keyring},
-    settings::{Given, Join, Settings},
-};
+use crate::settings::{Given, Join, Settings};
 
 /// A validated `join` with such a ticket.
 pub(crate) struct SharedSecret {

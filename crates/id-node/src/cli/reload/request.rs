@@ -7,12 +7,10 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use id_discovery::daemon::data_dir::{RuntimeFile, SavedSettingsFile, is_locked};
 
 use super::Outcome;
-use crate::{
-    cli::show::Report,
-    data_dir::{RuntimeFile, SavedSettingsFile, is_locked},
-};
+use crate::cli::show::Report;
 
 /// Timeout of a reload. Origin: it takes milliseconds, unless a list is long or its disk is slow.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -9,8 +9,7 @@ use windows_sys::Win32::Foundation::ERROR_FAILED_SERVICE_CONTROLLER_CONNECT;
 use super::{CONFIG_FILE, code_of, log, status, win32};
 use crate::{
     cli::{EXIT_FAILURE, EXIT_USAGE, Given, logging},
-    config_file::LogFormat,
-    settings::Options,
+    settings::{LogFormat, Options},
     system_service::{WINDOWS_NAME, WindowsDir},
 };
 

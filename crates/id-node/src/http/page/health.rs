@@ -1,5 +1,6 @@
 //! The first line of the page, which says whether everything is well.
 
+use id_discovery::{Standing, StandingState};
 use id_proto::services::Health;
 use id_render::{Peer, is_intermittent, sanitize};
 use maud::{Html, html};
@@ -11,7 +12,7 @@ use super::{
     rows,
     services::{Service, mark},
 };
-use crate::{Standing, StandingState, http::expectation::Expectation};
+use crate::http::expectation::Expectation;
 
 /// Machines and services that are named; the rest is counted. Origin: a line of 1,280 pixels.
 const N_NAMED: usize = 5;

@@ -2,6 +2,10 @@
 
 use std::collections::{HashMap, HashSet};
 
+use id_discovery::{
+    StandingState,
+    daemon::{Invite, InviteState, Roster},
+};
 use id_proto::iroh_base::PublicKey;
 use id_render::{
     sanitize,
@@ -14,10 +18,6 @@ use super::{
     health::with_code,
     machine::{Kind, Machine},
     rows::{self, UNKNOWN},
-};
-use crate::{
-    StandingState,
-    roster::{Invite, InviteState, Roster},
 };
 
 /// A roster at one time.

@@ -148,7 +148,7 @@ fn page_complies_with_its_policy() {
 #[test]
 fn first_line_names_a_standing_that_is_not_well() {
     let document = crowd(2);
-    for state in crate::StandingState::ALL {
+    for state in id_discovery::StandingState::ALL {
         let cx = Context { standing: standing(state.as_str()), ..context(&document) };
         let html = part(&cx).into_string();
         let expected = match state.as_str() {

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, path::Path, sync::Arc};
 
+use id_discovery::{AccessList, DataDir, SecretSettings};
 use id_node::{
-    AccessList, DaemonOptions, Node, NodeConfig, SecretSettings,
-    data_dir::DataDir,
+    DaemonOptions, Node, NodeConfig,
     http::{HostNames, HttpServer},
     id_client::{
         Client,

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use id_discovery::SecretSettings;
 use id_node::{
-    DaemonOptions, Node, SecretSettings,
+    DaemonOptions, Node,
     services::{self, Services, Stream},
 };
 use id_proto::{

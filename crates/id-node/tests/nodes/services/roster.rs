@@ -1,7 +1,8 @@
 //! Services in a network with a roster, beside a node that has only the secret.
 
 use futures::FutureExt;
-use id_node::{SecretSettings, id_client::Client};
+use id_discovery::SecretSettings;
+use id_node::id_client::Client;
 use id_proto::{
     roster::RosterChange,
     services::wire::{Refusal, Response},

@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-use id_node::checkup::way_out;
+use id_discovery::daemon::checkup::way_out;
 
 /// The files that Docker and Podman create in each container.
 const MARKERS: [&str; 2] = [".dockerenv", "run/.containerenv"];
