@@ -2,8 +2,8 @@
 //! the settings of the `id-node` binary.
 //!
 //! [`Node::spawn`] starts a node on the caller's endpoint; [`endpoint::bind`] creates a suitable
-//! one. [`Node::events`] reports membership changes, and [`Node::view`] returns an immutable
-//! snapshot of the peer table with each peer's signed announcement.
+//! one. [`Node::events`] reports membership changes, and [`Node::discovery`] has the peers and
+//! the settings that can change while the node runs.
 //!
 //! The `http` feature adds the module `http`, and the `settings` feature adds `settings`;
 //! `program` has both. The library installs no logger and no signal handlers.

@@ -3,16 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use id_discovery::{
-    AccessList, Builder, Discovery, NetworkChanges, NobodyMet, NodeError, Peer, RegisterError,
-    Role, SecretSettings, Standing, TaskFailure,
-    daemon::{Acceptor, HostConfig, MAX_SEEDS, ReloadEnd, Supervisor, membership::View},
+    Builder, Discovery, NodeError, RegisterError, Role, SecretSettings,
+    daemon::{Acceptor, HostConfig, MAX_SEEDS},
 };
-use id_proto::{
-    Network, PeerEntry, Seed, SignedAnnouncement, Source, Tags, Ticket,
-    iroh_base::{EndpointAddr, PublicKey, RelayUrl},
-};
+use id_proto::{PeerEntry, SignedAnnouncement, Source, Tags, Ticket, iroh_base::PublicKey};
 use iroh::Endpoint;
-use tokio::{sync::watch, time::timeout};
+use tokio::time::timeout;
 use tracing::debug;
 
 #[cfg(feature = "http")]
@@ -28,7 +24,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A running node on a dedicated endpoint. To share an endpoint with other protocols, use
-/// [`Discovery`](id_discovery::Discovery).
+/// [`Discovery`].
 ///
 /// [`Node::shutdown`] announces the departure to peers. Dropping the node stops it without an
 /// announcement, and leaves the endpoint open.
@@ -156,6 +152,11 @@ impl Node {
         })
     }
 
+    /// Returns the node's discovery: its peers, its standing and the settings that can change.
+    pub fn discovery(&self) -> &Discovery {
+        &self.discovery
+    }
+
     /// Returns the node's id.
     pub fn id(&self) -> PublicKey {
         self.endpoint().id()
@@ -166,183 +167,20 @@ impl Node {
         self.discovery.endpoint()
     }
 
-    /// Returns the network that the node started in. After a secret rotation, see
-    /// [`Node::networks`].
-    pub fn network(&self) -> &Network {
-        self.discovery.network()
-    }
-
-    /// Returns the current networks: one, or several during a secret rotation. The first is the
-    /// primary, whose secret goes into invitations.
-    pub fn networks(&self) -> Vec<Network> {
-        self.discovery.networks()
-    }
-
-    /// Subscribes to changes of [`Node::networks`].
-    #[doc(hidden)]
-    pub fn watch_networks(&self) -> NetworkChanges {
-        self.discovery.watch_networks()
-    }
-
-    /// Replaces the configured secrets.
-    #[doc(hidden)]
-    pub async fn set_secrets(&self, secrets: SecretSettings) {
-        self.discovery.set_secrets(secrets).await;
-    }
-
-    /// Returns whether the secret of `network` is a current or former secret of this node.
-    #[doc(hidden)]
-    pub fn knows_secret_of(&self, network: &Network) -> bool {
-        self.discovery.knows_secret_of(network)
-    }
-
-    /// Returns whether the configured secret has been rotated out.
-    #[doc(hidden)]
-    pub fn is_secret_replaced(&self) -> bool {
-        self.discovery.is_secret_replaced()
-    }
-
-    /// Returns the node's standing in its network.
-    pub fn standing(&self) -> Standing {
-        self.discovery.standing()
-    }
-
     /// Returns the network's roster, if it has one.
     #[doc(hidden)]
     pub fn roster(&self) -> Option<id_discovery::daemon::Roster> {
         self.discovery.answerer().roster()
     }
 
-    /// Replaces the invitation with which the node renews its lease, or becomes a member again.
-    #[cfg(feature = "program")]
-    pub(crate) async fn offer_invitation(&self, invitation: id_proto::roster::RosterInvitation) {
-        self.discovery.offer_invitation(invitation).await;
-    }
-
-    /// Returns a snapshot of the membership state.
-    pub fn view(&self) -> Arc<View> {
-        self.discovery.view()
-    }
-
-    /// Subscribes to snapshots. A slow receiver may skip some, but always sees the latest.
-    pub fn watch(&self) -> watch::Receiver<Arc<View>> {
-        self.discovery.watch()
-    }
-
-    /// Subscribes to membership events. See [`Discovery::events`](id_discovery::Discovery::events).
+    /// Subscribes to membership events. See [`Discovery::events`].
     pub fn events(&self) -> PeerEvents {
         self.discovery.events()
-    }
-
-    /// Returns the peer table as it is served to other nodes, with this node's entry first.
-    pub fn entries(&self) -> Vec<PeerEntry<SignedAnnouncement>> {
-        self.discovery.entries()
-    }
-
-    /// Returns the remembered peers that have left, are lost or are out of reach. See
-    /// [`Discovery::gone`](id_discovery::Discovery::gone).
-    pub fn gone(&self) -> impl Iterator<Item = Peer> + use<> {
-        self.discovery.gone()
-    }
-
-    /// Forgets a gone peer. See [`Discovery::forget`](id_discovery::Discovery::forget). Cancel safe.
-    pub async fn forget(&self, peer: PublicKey) -> bool {
-        self.discovery.forget(peer).await
-    }
-
-    /// Sets how long gone peers are remembered. See
-    /// [`Discovery::remember_gone`](id_discovery::Discovery::remember_gone). Cancel safe.
-    pub async fn remember_gone(&self, time: Duration) {
-        self.discovery.remember_gone(time).await;
-    }
-
-    /// Changes the [failure timeout](id_discovery::Builder::failure_timeout). Cancel safe.
-    ///
-    /// # Errors
-    ///
-    /// Fails unless it is between one second and ten minutes. The previous value stays.
-    pub async fn set_failure_timeout(&self, timeout: Duration) -> Result<(), NodeError> {
-        self.discovery.set_failure_timeout(timeout).await
-    }
-
-    /// Waits until the node has joined. See [`Discovery::joined`](id_discovery::Discovery::joined). Cancel
-    /// safe.
-    ///
-    /// # Errors
-    ///
-    /// Fails if no peer was found before the timeout.
-    pub async fn joined(&self, within: Duration) -> Result<(), NobodyMet> {
-        self.discovery.joined(within).await
     }
 
     /// Returns a bootstrap ticket with this node's id and addresses.
     pub fn ticket(&self) -> Ticket {
         self.discovery.ticket()
-    }
-
-    /// Changes the announced name. See [`Discovery::set_name`](id_discovery::Discovery::set_name). Cancel
-    /// safe.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the name is invalid; the old name is kept.
-    pub async fn set_name(&self, name: Option<String>) -> Result<(), NodeError> {
-        self.discovery.set_name(name).await
-    }
-
-    /// Replaces the announced tags. See [`Discovery::set_tags`](id_discovery::Discovery::set_tags). Cancel
-    /// safe.
-    pub async fn set_tags(&self, tags: Tags) {
-        self.discovery.set_tags(tags).await;
-    }
-
-    /// Sets the announced number of blobs. Cancel safe.
-    pub async fn set_blob_count(&self, count: u64) {
-        self.discovery.set_blob_count(count).await;
-    }
-
-    /// Replaces the allow and deny lists. See
-    /// [`Discovery::set_access`](id_discovery::Discovery::set_access). If cancelled, the change may or may
-    /// not be applied.
-    pub async fn set_access(&self, list: AccessList) {
-        self.discovery.set_access(list).await;
-    }
-
-    /// Replaces the bootstrap peers. See
-    /// [`Discovery::set_bootstrap`](id_discovery::Discovery::set_bootstrap). If cancelled, the change may
-    /// or may not be applied.
-    pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
-        self.discovery.set_bootstrap(peers).await;
-    }
-
-    /// Replaces the bootstrap hosts. See [`Discovery::set_seeds`](id_discovery::Discovery::set_seeds).
-    /// Cancel safe.
-    pub async fn set_seeds(&self, seeds: Vec<Seed>) {
-        self.discovery.set_seeds(seeds);
-    }
-
-    /// Informs the node of its endpoint's relays. See
-    /// [`Discovery::set_relays`](id_discovery::Discovery::set_relays). Cancel safe.
-    pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
-        self.discovery.set_relays(relays).await;
-    }
-
-    /// Waits for a response from the membership actor, as a liveness check. Returns `false` if the
-    /// actor has stopped. Cancel safe.
-    pub async fn turn(&self) -> bool {
-        self.discovery.turn().await
-    }
-
-    /// Waits until the node has stopped by itself. See
-    /// [`Discovery::failed`](id_discovery::Discovery::failed). Cancel safe.
-    pub async fn failed(&self) -> TaskFailure {
-        self.discovery.failed().await
-    }
-
-    /// Returns the supervisor of the node's tasks.
-    #[doc(hidden)]
-    pub fn supervisor(&self) -> &Supervisor {
-        self.discovery.supervisor()
     }
 
     #[cfg(feature = "http")]
@@ -360,12 +198,12 @@ impl Node {
         listener: tokio::net::TcpListener,
         names: HostNames,
     ) -> std::io::Result<HttpServer> {
-        HttpServer::start(listener, names, self.served.clone(), &self.supervisor().untracked())
-    }
-
-    /// Records the outcome of a settings reload, for `id-cli status`.
-    pub fn note_reload(&self, end: ReloadEnd) {
-        self.discovery.note_reload(end);
+        HttpServer::start(
+            listener,
+            names,
+            self.served.clone(),
+            &self.discovery.supervisor().untracked(),
+        )
     }
 
     /// Announces the node's departure, closes the endpoint, and frees its UDP ports. They stay bound
@@ -430,7 +268,7 @@ impl Observer {
     /// Waits until at least one peer is known and no new one has appeared for a second. Never
     /// completes on an empty network, so callers need a timeout. Cancel safe.
     pub async fn settled(&self) {
-        let mut views = self.node.watch();
+        let mut views = self.node.discovery.watch();
         let mut n_known = 0;
         loop {
             let more = views.wait_for(|view| view.entries.len() > n_known);
@@ -448,7 +286,7 @@ impl Observer {
 
     /// Returns the signed announcements of the peers known so far.
     pub fn entries(&self) -> Vec<PeerEntry<SignedAnnouncement>> {
-        let entries = self.node.entries().into_iter();
+        let entries = self.node.discovery.entries().into_iter();
         entries.filter(|entry| entry.source != Source::Own).collect()
     }
 
@@ -467,7 +305,7 @@ impl Observer {
 
     /// Returns the number of gossip neighbours.
     pub fn n_neighbours(&self) -> usize {
-        self.node.view().neighbours.len()
+        self.node.discovery.view().neighbours.len()
     }
 
     /// Leaves the topic and closes the endpoint. Not cancel safe; see [`Node::shutdown`].

@@ -278,12 +278,12 @@ async fn serve(
     sponsor.inspect(|sponsor| node.report_sponsor(*sponsor));
     relay_error.inspect(|error| node.report_relay_error(error));
     let _dns = dns.map(|sockets| services.serve_dns(sockets));
-    node.set_failure_timeout(settings.failure_timeout()).await?;
-    cli::warnings::warn_if_weak(node.network());
+    node.discovery().set_failure_timeout(settings.failure_timeout()).await?;
+    cli::warnings::warn_if_weak(node.discovery().network());
     cli::warnings::warn_if_lan_only(settings);
     cli::warnings::warn_of_ignored_name(settings, &node);
-    node.set_relays(settings.relay.urls()).await;
-    node.remember_gone(settings.layers.remember_gone()).await;
+    node.discovery().set_relays(settings.relay.urls()).await;
+    node.discovery().remember_gone(settings.layers.remember_gone()).await;
     let http = listener.map(|listener| node.serve_http(listener, settings.http_host.clone()));
     let http = http.transpose().context("--http")?;
     let Some(dir) = data_dir else {
@@ -323,7 +323,8 @@ async fn serve_until_stopped(
     mut signals: Signals,
 ) -> Result<Stopped> {
     let http_addr = http.as_ref().map(HttpServer::addr);
-    let _beacon = node.network().is_private().then(|| crate::beacon::Beacon::new(node.id()));
+    let _beacon =
+        node.discovery().network().is_private().then(|| crate::beacon::Beacon::new(node.id()));
     let announce = async {
         let files = dir.map(|dir| RuntimeFiles::create(dir, &node, http_addr, settings));
         let files = OptionFuture::from(files).await.transpose()?;
@@ -338,12 +339,16 @@ async fn serve_until_stopped(
     };
     tracing::info!(event = "started", version = crate::VERSION, "node started");
     service_manager::ready();
-    let memory = node.supervisor().spawn_restarting("heap", cli::heap::trim_periodically);
+    let memory =
+        node.discovery().supervisor().spawn_restarting("heap", cli::heap::trim_periodically);
     let update_files = OptionFuture::from(files.as_mut().map(|it| it.keep_current(&node)));
     let follow_networks = async {
-        let mut changes = node.watch_networks();
-        let replaced_by =
-            || node.is_secret_replaced().then(|| node.networks().first().map(|it| it.tag()));
+        let mut changes = node.discovery().watch_networks();
+        let replaced_by = || {
+            node.discovery()
+                .is_secret_replaced()
+                .then(|| node.discovery().networks().first().map(|it| it.tag()))
+        };
         let mut last = replaced_by();
         while changes.next().await.is_some() {
             let new = replaced_by();
@@ -355,16 +360,16 @@ async fn serve_until_stopped(
     let reloader = Reloader::new(&node, &services, dir, logger, listening, settings.clone());
     let reloads = reloader.watch();
     tokio::select! {
-        _ = node.failed() => {}
+        _ = node.discovery().failed() => {}
         () = follow_networks => {}
         () = cli::enrolment::follow_file(settings.layers.given(), &node) => {}
-        () = cli::peer_log::run(&node), if node.network().is_private() => {}
-        () = services.follow_tags(async |tags| node.set_tags(tags).await) => {}
+        () = cli::peer_log::run(&node), if node.discovery().network().is_private() => {}
+        () = services.follow_tags(async |tags| node.discovery().set_tags(tags).await) => {}
         Some(()) = update_files => {}
         () = handle_signals(&mut signals, reloader) => {}
         never = service_manager::watch(&node, reloads) => never,
     }
-    let supervisor = node.supervisor().clone();
+    let supervisor = node.discovery().supervisor().clone();
     service_manager::stopping();
     memory.abort();
     let shutdown = async {

@@ -168,7 +168,7 @@ async fn remote_put_needs_write_access() {
     assert!(refused.err.contains("--allow-write"), "{}", refused.err);
     assert!(refused.err.contains(&key.public().to_string()), "whom to allow: {}", refused.err);
     let writers = AccessList { writers: [key.public()].into(), ..AccessList::default() };
-    node.set_access(writers).await;
+    node.discovery().set_access(writers).await;
     ok(nodes.id_cli(&put));
     assert_eq!(ok(nodes.id_cli(&["cat", "a", "--from", &there])), "a", "whoever asks");
     nodes.stop().await;
@@ -177,13 +177,15 @@ async fn remote_put_needs_write_access() {
 /// Stores `content` as `name` on the node at `index`, which may be public, and returns its hash.
 async fn put_on(nodes: &Nodes, index: usize, name: &str, content: &[u8]) -> String {
     let (node, key) = (&nodes.nodes[index], SecretKey::from_bytes(&[7; 32]));
-    node.set_access(AccessList { writers: [key.public()].into(), ..AccessList::default() }).await;
+    node.discovery()
+        .set_access(AccessList { writers: [key.public()].into(), ..AccessList::default() })
+        .await;
     let key_file = file(nodes, "key", data(&key).as_bytes());
     restrict(&key_file);
     let there = format!("{}@{}", node.id(), node.endpoint().bound_sockets()[0]);
     let path = file(nodes, name, content);
     let put = ok(nodes.id_cli(&["put", &path, "--public", "--to", &there, "--key", &key_file]));
-    let mut views = nodes.nodes[0].watch();
+    let mut views = nodes.nodes[0].discovery().watch();
     let announced = views.wait_for(|view| {
         let mut all = view.entries.iter().map(|it| &it.announcement);
         all.any(|it| it.node_id == node.id() && it.blob_count > 0)
@@ -258,7 +260,9 @@ async fn put_to_a_network_without_a_secret_needs_public() {
         let nodes = Nodes::keepers_in(1, &network).await;
         let (node, path) = (&nodes.nodes[0], file(&nodes, "taxes", b"income"));
         let own = nodes.data_dir.make_operator_key().unwrap().public();
-        node.set_access(AccessList { writers: [key, own].into(), ..AccessList::default() }).await;
+        node.discovery()
+            .set_access(AccessList { writers: [key, own].into(), ..AccessList::default() })
+            .await;
         let there = format!("{}@{}", node.id(), node.endpoint().bound_sockets()[0]);
         for ended in
             [nodes.id_cli(&["put", &path]), private.id_cli(&["put", &path, "--to", &there])]

@@ -22,7 +22,7 @@ async fn mine_and_others(n_others: usize) -> (Nodes, Nodes) {
 
 async fn until_it_knows(node: &Node, peers: &Nodes) {
     let ids: BTreeSet<PublicKey> = peers.nodes.iter().map(Node::id).collect();
-    let mut views = node.watch();
+    let mut views = node.discovery().watch();
     let known = views.wait_for(|view| {
         let known: BTreeSet<_> = view.entries.iter().map(|entry| entry.node_id()).collect();
         known.is_superset(&ids) && !view.isolated
@@ -121,11 +121,11 @@ async fn import_needs_operator_key() {
     let node = mine.nodes[0].ticket().to_string();
     let to = ["--discover-to", &node, "--key", file.to_str().unwrap()];
     refused(&to, &["not_operator", &key.public().to_string()]);
-    assert!(mine.nodes[0].view().entries.is_empty());
+    assert!(mine.nodes[0].discovery().view().entries.is_empty());
 
     // Once authorized, it may import.
     let access = AccessList { operators: [key.public()].into(), ..AccessList::default() };
-    mine.nodes[0].set_access(access).await;
+    mine.nodes[0].discovery().set_access(access).await;
     let ended = mine.id_cli(&[&crawl[..], &to].concat());
     assert_eq!((ended.code, listed(&ended).1["new"].as_u64()), (Some(0), Some(2)), "{}", ended.err);
     let short_id = &mine.nodes[0].id().to_string()[..10];

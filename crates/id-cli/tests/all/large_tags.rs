@@ -15,9 +15,9 @@ async fn nodes() -> Nodes {
     let nodes = Nodes::start(3, &Network::public()).await;
     for (index, region) in [(0, "us"), (2, "eu")] {
         let tags = Tags::new([("role", "db"), (REGION, region), ("notes", &notes())]).unwrap();
-        nodes.nodes[index].set_tags(tags).await;
+        nodes.nodes[index].discovery().set_tags(tags).await;
     }
-    let mut views = nodes.nodes[0].watch();
+    let mut views = nodes.nodes[0].discovery().watch();
     let arrived = views.wait_for(|view| {
         let has_notes = view.entries.iter().any(|it| it.announcement.tag("notes").is_some());
         has_notes && view.own.tag("notes").is_some()

@@ -20,7 +20,7 @@ use crate::{
 async fn joining_node_is_awaited_and_never_complete() {
     let nodes = Nodes::start(1, &Network::public()).await;
     assert_eq!(nodes.json(&[])["crawl"]["complete"], true, "it has no peer to search for");
-    nodes.nodes[0].set_bootstrap(vec![SecretKey::generate().public().into()]).await;
+    nodes.nodes[0].discovery().set_bootstrap(vec![SecretKey::generate().public().into()]).await;
     let early = nodes.id_cli(&["peers", "--json", "--timeout", "4"]);
     assert!(early.code == Some(4) && early.out.contains(r#""complete": false"#), "{}", early.err);
 
@@ -32,7 +32,7 @@ async fn joining_node_is_awaited_and_never_complete() {
     let mut notes = BufReader::new(child.stderr.take().unwrap()).lines();
     assert!(notes.any(|line| line.unwrap().contains("waiting for it to find its peers")));
     let other = spawn(NodeConfig::new(Network::public())).await;
-    nodes.nodes[0].set_bootstrap(vec![other.endpoint().addr()]).await;
+    nodes.nodes[0].discovery().set_bootstrap(vec![other.endpoint().addr()]).await;
     assert_eq!(ended(child.wait_with_output().unwrap()).code, Some(0));
     other.shutdown().await;
     nodes.stop().await;
@@ -43,10 +43,13 @@ async fn formats_and_sources_agree_on_peers_and_exit_code() {
     let network = Network::derive("office", "hunter2-hunter2").unwrap();
     let mut nodes = Nodes::start(3, &network).await;
     nodes.data_dir.save_network(&network).unwrap();
-    nodes.nodes[0].set_tags("role=db,zone=eu".parse().unwrap()).await;
+    nodes.nodes[0].discovery().set_tags("role=db,zone=eu".parse().unwrap()).await;
     nodes.nodes.pop().unwrap().shutdown().await;
     for node in &nodes.nodes {
-        timeout(LIMIT, node.watch().wait_for(|it| it.entries.len() == 1)).await.unwrap().unwrap();
+        timeout(LIMIT, node.discovery().watch().wait_for(|it| it.entries.len() == 1))
+            .await
+            .unwrap()
+            .unwrap();
     }
     let crawls = ["table", "json", "jsonl", "dot", "graphml", "svg"].map(|it| ("--rpc", it));
     for (source, format) in crawls.into_iter().chain([("--gossip", "tsv")]) {

@@ -92,13 +92,13 @@ async fn allow_list_admits_local_cli_key() {
         let allow = Some(BTreeSet::from([nodes.nodes[1].id()]));
         AccessList { allow, own, ..AccessList::default() }
     };
-    nodes.nodes[0].set_access(access(BTreeSet::new())).await;
+    nodes.nodes[0].discovery().set_access(access(BTreeSet::new())).await;
     let refused = nodes.id_cli(&["status"]);
     assert_eq!(refused.code, Some(5), "{}", refused.err);
     assert!(refused.err.contains("refused") && refused.err.contains("hint: "), "{}", refused.err);
 
     let key = nodes.data_dir.make_cli_key().unwrap();
-    nodes.nodes[0].set_access(access(BTreeSet::from([key.public()]))).await;
+    nodes.nodes[0].discovery().set_access(access(BTreeSet::from([key.public()]))).await;
     let answered = nodes.id_cli(&["status"]);
     assert_eq!(answered.code, Some(0), "{}", answered.err);
     assert!(answered.out.contains("channel: access: only 1\n"), "{}", answered.out);
@@ -290,7 +290,7 @@ async fn gossip_finds_same_peers_as_crawl() {
     assert_eq!(document["summary"]["not_asked"], 3);
     assert_eq!(faults(&schema(), &document), [""; 0]);
     // A listener appears in no table.
-    assert!(nodes.nodes.iter().all(|node| node.view().entries.len() == 2));
+    assert!(nodes.nodes.iter().all(|node| node.discovery().view().entries.len() == 2));
     nodes.stop().await;
 }
 

@@ -149,7 +149,7 @@ async fn fifty_parallel_invitations_and_listings_succeed() {
 async fn adoption_revokes_only_its_exceptions() {
     let secret = Network::derive("office", "s").unwrap();
     let plain = Cellar::start().await;
-    assert_eq!(plain.node.networks()[0].tag(), secret.tag());
+    assert_eq!(plain.node.discovery().networks()[0].tag(), secret.tag());
     plain.node.shutdown().await;
 
     let cellar = Cellar::without_roster().await;
@@ -159,7 +159,7 @@ async fn adoption_revokes_only_its_exceptions() {
     let stranger = id_proto::iroh_base::SecretKey::from_bytes(&[7; 32]).public();
     cellar.succeeds(&format!("members adopt --yes --except {stranger}"));
     assert_eq!(*cellar.node.roster().unwrap().revoked(), [stranger].into());
-    assert_ne!(cellar.node.networks()[0].tag(), secret.tag());
+    assert_ne!(cellar.node.discovery().networks()[0].tag(), secret.tag());
     cellar.node.shutdown().await;
 }
 
@@ -249,9 +249,9 @@ async fn forward_refuses_a_short_id_and_warns_of_an_unknown_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn released_fields_of_services_and_members_are_kept() {
     let cellar = Cellar::start().await;
-    let mut views = cellar.node.watch();
+    let mut views = cellar.node.discovery().watch();
     tokio::select! {
-        () = cellar.services.follow_tags(async |tags| cellar.node.set_tags(tags).await) => {}
+        () = cellar.services.follow_tags(async |tags| cellar.node.discovery().set_tags(tags).await) => {}
         _ = views.wait_for(|view| view.own.tag("svc.web").is_some()) => {}
     }
     let now: Value = serde_json::from_str(&cellar.succeeds("services --json").out).unwrap();

@@ -24,10 +24,13 @@ fn office() -> Network {
 async fn fleet() -> Nodes {
     let mut nodes = Nodes::start(4, &office()).await;
     nodes.data_dir.save_network(&office()).unwrap();
-    nodes.nodes[1].set_tags("role=web".parse().unwrap()).await;
-    nodes.nodes[2].set_tags(format!("role=batch,long={}", "x".repeat(900)).parse().unwrap()).await;
+    nodes.nodes[1].discovery().set_tags("role=web".parse().unwrap()).await;
+    nodes.nodes[2]
+        .discovery()
+        .set_tags(format!("role=batch,long={}", "x".repeat(900)).parse().unwrap())
+        .await;
     nodes.nodes.pop().unwrap().shutdown().await;
-    let mut view = nodes.nodes[0].watch();
+    let mut view = nodes.nodes[0].discovery().watch();
     let settled = view.wait_for(|view| {
         view.entries.len() == 2
             && view.entries.iter().all(|it| it.announcement.tag("role").is_some())
@@ -160,7 +163,7 @@ async fn expect_dials_nobody_and_blames_no_peer_beyond_the_limit() {
 async fn expect_needs_whole_ids_in_a_public_network() {
     let nodes = Nodes::start(2, &Network::public()).await;
     let (id, absent) = (nodes.nodes[1].id().to_string(), "ab".repeat(32));
-    nodes.nodes[0].set_name(Some(absent.clone())).await.unwrap();
+    nodes.nodes[0].discovery().set_name(Some(absent.clone())).await.unwrap();
     for (expected, code) in [("node 1", 2), (&id[..10], 2), (&id, 0), (&absent, 3)] {
         let ended = nodes.id_cli(&["peers", "--expect", expected]);
         assert_eq!(ended.code, Some(code), "{expected}: {}", ended.err);
@@ -210,7 +213,7 @@ async fn probe_gives_a_frozen_peer_no_direct_ip() {
     let bootstrap = vec![nodes.nodes[0].endpoint().addr()];
     let config = NodeConfig { bootstrap, ..NodeConfig::new(office()) };
     let third = runtime.spawn(spawn(config)).await.unwrap();
-    let mut view = nodes.nodes[0].watch();
+    let mut view = nodes.nodes[0].discovery().watch();
     timeout(LIMIT, view.wait_for(|it| it.entries.len() == 2)).await.unwrap().unwrap();
     let reached = || -> BTreeSet<_> {
         let document = nodes.json(&["--depth", "0", "--probe"]);

@@ -44,8 +44,8 @@ pub(crate) fn note(node: &Node, dir: &DataDir) {
         node_id: node.id(),
         addrs: node.endpoint().bound_sockets(),
         pid: std::process::id(),
-        topic: node.network().topic().to_owned(),
-        network_tag: node.networks()[0].tag().to_string(),
+        topic: node.discovery().network().topic().to_owned(),
+        network_tag: node.discovery().networks()[0].tag().to_string(),
         http: None,
     };
     dir.write_runtime_file(&runtime).unwrap();
@@ -66,14 +66,14 @@ async fn invited_node_is_healthy_after_rotation() {
     let first = Arc::new(member(dirs[0].clone(), operator, None).await);
     note(&first, &dirs[0]);
     let (follower, dir) = (first.clone(), dirs[0].clone());
-    let mut changes = first.watch_networks();
+    let mut changes = first.discovery().watch_networks();
     let following = tokio::spawn(async move {
         while changes.next().await.is_some() {
             note(&follower, &dir);
         }
     });
     let invited = member(dirs[1].clone(), operator, Some(&first)).await;
-    let joined = invited.joined(LIMIT);
+    let joined = invited.discovery().joined(LIMIT);
     joined.await.expect("they never came to know each other");
     let old_ticket = first.ticket().to_string();
 
@@ -85,9 +85,14 @@ async fn invited_node_is_healthy_after_rotation() {
         let ended = ask(homes[0].path(), &[&["secret"], step].concat());
         assert_eq!(ended.code, Some(0), "{step:?}: {}{}", ended.out, ended.err);
     }
-    let mut changes = invited.watch_networks();
+    let mut changes = invited.discovery().watch_networks();
     let alone = async {
-        while invited.networks().iter().any(|it| it.tag() != first.networks()[0].tag()) {
+        while invited
+            .discovery()
+            .networks()
+            .iter()
+            .any(|it| it.tag() != first.discovery().networks()[0].tag())
+        {
             changes.next().await.unwrap();
         }
     };
@@ -119,7 +124,7 @@ async fn untrusted_operator_cannot_rotate_or_revoke() {
     let third = member(dirs[2].clone(), operator, Some(&first)).await;
     note(&second, &dirs[1]);
     for other in [&first, &third] {
-        let mut views = second.watch();
+        let mut views = second.discovery().watch();
         let known = views.wait_for(|view| view.entries.iter().any(|it| it.node_id() == other.id()));
         timeout(LIMIT, known).await.expect("they never came to know each other").unwrap();
     }
@@ -131,7 +136,7 @@ async fn untrusted_operator_cannot_rotate_or_revoke() {
         ended.err
     );
     assert!(ended.err.contains("--secret-operator"), "{}", ended.err);
-    assert_eq!(second.networks().len(), 1);
+    assert_eq!(second.discovery().networks().len(), 1);
 
     note(&first, &dirs[0]);
     assert_eq!(ask(homes[0].path(), &["secret", "add"]).code, Some(0));

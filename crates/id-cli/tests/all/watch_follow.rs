@@ -57,7 +57,7 @@ impl Local {
             addrs: self.node.endpoint().bound_sockets(),
             pid: std::process::id(),
             topic: "office".to_owned(),
-            network_tag: self.node.networks()[0].tag().to_string(),
+            network_tag: self.node.discovery().networks()[0].tag().to_string(),
             http: None,
         }
     }
@@ -81,9 +81,10 @@ impl Local {
             let ended = run(command);
             assert_eq!(ended.code, Some(0), "{step:?}: {}{}", ended.out, ended.err);
         }
-        let mut changes = self.node.watch_networks();
+        let mut changes = self.node.discovery().watch_networks();
         let left = async {
-            while self.node.networks().iter().any(|it| it.tag() != office("new").tag()) {
+            while self.node.discovery().networks().iter().any(|it| it.tag() != office("new").tag())
+            {
                 changes.next().await.unwrap();
             }
         };
@@ -236,7 +237,9 @@ async fn watchers_report_services_and_the_absence_of_their_node() {
     read_until(&mut logs[1], "ready").await;
 
     for (host, health) in [(&peer, "up"), (&peer, "failing"), (&local.node, "draining")] {
-        host.set_tags(Tags::new([("svc.web", health), ("svc.web.port", "80")]).unwrap()).await;
+        host.discovery()
+            .set_tags(Tags::new([("svc.web", health), ("svc.web.port", "80")]).unwrap())
+            .await;
         read_until(&mut plain, &format!("service web: {health}")).await;
         read_until(&mut exec, &format!("handler: service web {health}")).await;
     }

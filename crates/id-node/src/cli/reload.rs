@@ -122,7 +122,7 @@ impl<'a> Reloader<'a> {
         match self.read().await {
             Ok((settings, access, next)) => self.apply(settings, access, next).await,
             Err(error) => {
-                self.node.note_reload(ReloadEnd::Failed);
+                self.node.discovery().note_reload(ReloadEnd::Failed);
                 let error = without_tickets(&format!("{error:#}"));
                 error!(
                     event = "reload_failed",
@@ -195,14 +195,14 @@ impl<'a> Reloader<'a> {
         // allow list of a service.
         let has_lists = denied > 0 || allowed.is_some();
         let summary = if has_lists { format!("; peers allowed: {access}") } else { String::new() };
-        let n_before = self.node.view().entries.len();
-        self.node.set_access(access).await;
-        let removed = n_before.saturating_sub(self.node.view().entries.len());
+        let n_before = self.node.discovery().view().entries.len();
+        self.node.discovery().set_access(access).await;
+        let removed = n_before.saturating_sub(self.node.discovery().view().entries.len());
         self.change(&new, &changed).await;
         self.outcome.restart_needed = stale.into_iter().map(str::to_owned).collect();
         self.last = new;
         self.record().await;
-        self.node.note_reload(ReloadEnd::Applied);
+        self.node.discovery().note_reload(ReloadEnd::Applied);
         let changed = (!changed.is_empty()).then(|| changed.join(", "));
         info!(event = "reloaded", denied, allowed, removed, changed, "SIGHUP: reloaded{summary}");
     }
@@ -220,12 +220,12 @@ impl<'a> Reloader<'a> {
                 );
             }
         };
-        let is_known = self.node.knows_secret_of(&secrets.network);
+        let is_known = self.node.discovery().knows_secret_of(&secrets.network);
         let names_network = |key: &str| key.starts_with("topic");
         if is_known {
             stale.retain(|key| !names_network(key) || *key == "topic");
-            self.node.set_secrets(secrets).await;
-            if self.node.is_secret_replaced() {
+            self.node.discovery().set_secrets(secrets).await;
+            if self.node.discovery().is_secret_replaced() {
                 cli::warnings::warn_of_replaced_secret(new);
             }
         } else if !stale.iter().any(|key| names_network(key)) {
@@ -236,7 +236,7 @@ impl<'a> Reloader<'a> {
     /// Applies the changed settings other than the access lists.
     async fn change(&self, new: &Settings, changed: &[&str]) {
         if changed.contains(&"name")
-            && let Err(error) = self.node.set_name(new.live.name.clone()).await
+            && let Err(error) = self.node.discovery().set_name(new.live.name.clone()).await
         {
             warn!(%error, "SIGHUP: the name can't be changed");
         }
@@ -247,16 +247,17 @@ impl<'a> Reloader<'a> {
             self.services.configure(cli::listeners::announced(new, self.listening));
         }
         if changed.contains(&REMEMBER_GONE) {
-            self.node.remember_gone(new.layers.remember_gone()).await;
+            self.node.discovery().remember_gone(new.layers.remember_gone()).await;
         }
         if changed.contains(&FAILURE_TIMEOUT)
-            && let Err(error) = self.node.set_failure_timeout(new.failure_timeout()).await
+            && let Err(error) =
+                self.node.discovery().set_failure_timeout(new.failure_timeout()).await
         {
             warn!(%error, "SIGHUP: the failure timeout can't be changed");
         }
         if changed.contains(&"bootstrap") {
-            self.node.set_seeds(new.hosts().seeds).await;
-            self.node.set_bootstrap(new.live.bootstrap.clone()).await;
+            self.node.discovery().set_seeds(new.hosts().seeds);
+            self.node.discovery().set_bootstrap(new.live.bootstrap.clone()).await;
         }
         if changed.contains(&"log-level") {
             self.set_log_level(new);

@@ -49,7 +49,7 @@ impl<'a> RuntimeFiles<'a> {
 
     /// Updates the files after each change of the secret, until the node stops.
     pub(crate) async fn keep_current(&mut self, node: &Node) {
-        let mut changes = node.watch_networks();
+        let mut changes = node.discovery().watch_networks();
         loop {
             let was_written = self.is_written;
             tokio::select! {
@@ -68,7 +68,7 @@ impl<'a> RuntimeFiles<'a> {
 
     /// Returns the blocking work that writes the files.
     fn writing(&mut self, node: &Node) -> impl FnOnce() -> Result<(), DataDirError> + use<> {
-        let network = &node.networks()[0];
+        let network = &node.discovery().networks()[0];
         let runtime = RuntimeFile {
             node_id: node.id(),
             addrs: local_addrs(&node.endpoint().bound_sockets()),

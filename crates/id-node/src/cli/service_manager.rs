@@ -54,7 +54,7 @@ pub(crate) async fn watch(node: &Node, reloads: Receiver<Outcome>) -> ! {
 }
 
 async fn report_status(node: &Node, mut reloads: Receiver<Outcome>) -> ! {
-    let (mut views, mut last) = (node.watch(), String::new());
+    let (mut views, mut last) = (node.discovery().watch(), String::new());
     if QUEUE.is_none() {
         pending::<!>().await;
     }
@@ -82,8 +82,12 @@ async fn feed_watchdog(node: &Node) -> ! {
         pending::<!>().await;
     };
     // Origin: sd_watchdog_enabled(3).
-    while_responsive(timeout / 2, async || node.turn().await, || notify(&[NotifyState::Watchdog]))
-        .await
+    while_responsive(
+        timeout / 2,
+        async || node.discovery().turn().await,
+        || notify(&[NotifyState::Watchdog]),
+    )
+    .await
 }
 
 /// Calls `send` once per `period`, each time after `responds` has returned true.

@@ -23,7 +23,7 @@ pub(crate) async fn print(
     settings: &Settings,
 ) -> Result<()> {
     let peers = match settings.gossip {
-        true => format!("gossip enabled (topic: {})", node.network().topic()),
+        true => format!("gossip enabled (topic: {})", node.discovery().network().topic()),
         false => "gossip disabled (--no-gossip)".to_owned(),
     };
     let http = match http {
@@ -35,7 +35,9 @@ pub(crate) async fn print(
             (String::new(), "private (to add a machine, run `id-cli invite --name NAME` here)")
         }
         Some(_) => (String::new(), "private (an operator adds machines with `id-cli invite`)"),
-        None => (format!("ticket: {}\n", node.ticket()), describe_network(node.network())),
+        None => {
+            (format!("ticket: {}\n", node.ticket()), describe_network(node.discovery().network()))
+        }
     };
     // A single write, because the reader may close the pipe after any line.
     let id = node.id();

@@ -69,9 +69,9 @@ async fn denied_neighbour_is_removed_and_stays_out() {
         let nodes = lab.settled(3).await;
         let [node, good, bad] = &nodes[..] else { unreachable!() };
         until(node, "it is a neighbour", |view| has_neighbour(view, bad.id())).await;
-        node.set_access(deny([bad.id()])).await;
+        node.discovery().set_access(deny([bad.id()])).await;
 
-        let view = node.view();
+        let view = node.discovery().view();
         assert!(!knows(&view, bad.id()) && !has_neighbour(&view, bad.id()));
         assert!(knows(&view, good.id()), "the others stay");
         assert_eq!(view.stats.removed(RemovalReason::Denied), 1);
@@ -79,13 +79,16 @@ async fn denied_neighbour_is_removed_and_stays_out() {
         assert!(!named_by(lab, node).await.contains(&bad.id()));
 
         // The other neighbour forwards this announcement.
-        bad.set_name(Some("still here".to_owned())).await.unwrap();
+        bad.discovery().set_name(Some("still here".to_owned())).await.unwrap();
         let view =
             until(node, "what it says is refused", |view| view.stats.refused(Refusal::Denied) > 0);
         assert_eq!(known_ids(&*view.await), [good.id()]);
-        assert!(knows(&good.view(), bad.id()) && knows(&bad.view(), node.id()), "the list is ours");
+        assert!(
+            knows(&good.discovery().view(), bad.id()) && knows(&bad.discovery().view(), node.id()),
+            "the list is ours"
+        );
 
-        node.set_access(AccessList::default()).await;
+        node.discovery().set_access(AccessList::default()).await;
         until(node, "it may be known again", |view| knows(view, bad.id())).await;
     })
     .await;
@@ -99,7 +102,7 @@ async fn denied_caller_is_disconnected_and_refused() {
         let open = bad.connect(addr(&node), META_ALPN).await.unwrap();
         let other = good.connect(addr(&node), META_ALPN).await.unwrap();
         assert!(Client::new(bad.clone()).whoami(addr(&node)).await.is_ok());
-        node.set_access(deny([bad.id()])).await;
+        node.discovery().set_access(deny([bad.id()])).await;
 
         let closed = awaited("it is closed", open.closed()).await;
         let ConnectionError::ApplicationClosed(close) = &closed else { panic!("{closed}") };
@@ -131,9 +134,9 @@ async fn denied_node_cannot_become_a_neighbour() {
             }
         })
         .await;
-        let view = node.view();
+        let view = node.discovery().view();
         assert!(view.isolated && view.entries.is_empty());
-        assert!(bad.view().neighbours.is_empty());
+        assert!(bad.discovery().view().neighbours.is_empty());
     })
     .await;
 }
@@ -170,11 +173,11 @@ async fn status_reports_list_sizes_and_last_reload() {
             access.expect("it is there").1
         };
         assert_eq!(said().await, "everybody");
-        node.set_access(deny([lab.endpoint().await.id()])).await;
+        node.discovery().set_access(deny([lab.endpoint().await.id()])).await;
         assert_eq!(said().await, "everybody but 1");
-        node.note_reload(ReloadEnd::Applied);
+        node.discovery().note_reload(ReloadEnd::Applied);
         assert!(said().await.starts_with("everybody but 1; reloaded "));
-        node.note_reload(ReloadEnd::Failed);
+        node.discovery().note_reload(ReloadEnd::Failed);
         assert!(said().await.contains("everybody but 1; a reload failed "));
     })
     .await;

@@ -86,7 +86,7 @@ impl Mute {
         for node in nodes {
             let dial = endpoint.connect(addr(node), GOSSIP_ALPN);
             let connection = awaited("the mute one connects", dial).await.unwrap();
-            let topic = node.network().gossip_topic();
+            let topic = node.discovery().network().gossip_topic();
             tasks.spawn(misbehave(connection.clone(), kind, topic, JOIN));
             connections.push(connection);
         }
@@ -221,7 +221,7 @@ async fn counter(client: &Client, node: &Node, name: &str) -> u64 {
 
 /// Renames `speaker`, and asserts that all `nodes` see the name within [`PROMISED`].
 async fn all_hear(nodes: &[Node], speaker: &Node, name: &str) {
-    speaker.set_name(Some(name.to_owned())).await.unwrap();
+    speaker.discovery().set_name(Some(name.to_owned())).await.unwrap();
     // Announcements are rate-limited.
     until(speaker, "it has said so", |view| view.own.name.as_deref() == Some(name)).await;
     let started = Instant::now();
@@ -336,7 +336,7 @@ async fn check_survives(kind: Kind) {
         mute.is_cut_off().await;
         all_hear(&nodes, &nodes[2], "me too").await;
         for node in &nodes {
-            assert!(!node.view().neighbours.contains(&mute.id()));
+            assert!(!node.discovery().view().neighbours.contains(&mute.id()));
             let report = status(&client, node).await;
             println!("{:?} {:?}", report.channels, counter(&client, node, "gossip_rebuilt").await);
             assert!(report.channels[0].1.contains("cut off"), "{:?}", report.channels);
@@ -393,7 +393,7 @@ async fn oversized_join_data_does_not_block_gossip() {
             let dial = newcomer.connect(addr(node), GOSSIP_ALPN);
             let connection = awaited("the newcomer connects", dial).await.unwrap();
             let mut stream = connection.open_uni().await.unwrap();
-            for frame in [&node.network().gossip_topic()[..], join] {
+            for frame in [&node.discovery().network().gossip_topic()[..], join] {
                 send_frame(&mut stream, frame).await.unwrap();
             }
             until(node, "a neighbour", |view| view.neighbours.contains(&newcomer.id())).await;
@@ -442,7 +442,8 @@ async fn dialled_stalled_neighbour_is_disconnected() {
 async fn neighbour_killed_while_leaving_can_rejoin() {
     lab(async |lab| {
         let node = lab.fast(&[]).await;
-        let (key, at, topic) = (SecretKey::generate(), addr(&node), node.network().gossip_topic());
+        let (key, at, topic) =
+            (SecretKey::generate(), addr(&node), node.discovery().network().gossip_topic());
         let dying = key.clone();
         let died = tokio::task::spawn_blocking(move || {
             let life = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -39,7 +39,7 @@ fn name(text: &str) -> BlobName {
 }
 
 async fn session(by: &Endpoint, node: &Node) -> Session {
-    let client = Client::new(by.clone()).with_network(node.network().clone());
+    let client = Client::new(by.clone()).with_network(node.discovery().network().clone());
     client.connect(addr(node)).await.unwrap()
 }
 
@@ -111,7 +111,7 @@ async fn stored_blob_is_served_and_counted() {
         let other = lab.node(through(&[&node], fast(Network::public()))).await;
         let data = vec![7; 300_000];
         let hash = send(&writer, &node, &data).await.unwrap();
-        assert_eq!(node.view().own.blob_count, 0, "it has no name yet");
+        assert_eq!(node.discovery().view().own.blob_count, 0, "it has no name yet");
         let change = put(&writer, &node, "sevens", hash).await.unwrap();
         assert_eq!((change.hash, change.size, change.n_names), (hash, 300_000, 1));
         until(&node, "it says so", |view| view.own.blob_count == 1).await;
@@ -155,7 +155,7 @@ async fn only_writers_can_push_or_rename() {
         assert_eq!(names(&outsider, &node).await, ["a"]);
 
         let named = AccessList { writers: [outsider.id()].into(), ..AccessList::default() };
-        node.set_access(named).await;
+        node.discovery().set_access(named).await;
         put_new(&outsider, &node, "b").await;
         assert_eq!(put(&writer, &node, "c", hash).await, Err(FailKind::NotWriter));
         assert_eq!(names(&writer, &node).await, ["a", "b"]);

@@ -151,7 +151,7 @@ async fn missing_name_is_retried() {
             }
         };
         awaited("the name isn't there", refused).await;
-        assert!(second.view().isolated);
+        assert!(second.discovery().view().isolated);
         server.publish(&[&[reference(&addr(&first))]]);
         until(&second, "a neighbour", |view| !view.neighbours.is_empty()).await;
         second.shutdown().await;

@@ -39,7 +39,7 @@ async fn events_report_join_change_and_leave() {
         let peer = lab.slow(&[&node]).await;
         let id = peer.id();
         assert_eq!(next(&mut events).await, ("up", id, None));
-        peer.set_name(Some("cellar".to_owned())).await.unwrap();
+        peer.discovery().set_name(Some("cellar".to_owned())).await.unwrap();
         assert_eq!(next(&mut events).await, ("changed", id, Some("cellar".to_owned())));
         peer.shutdown().await;
         assert_eq!(next(&mut events).await, ("left", id, Some("cellar".to_owned())));
@@ -88,7 +88,7 @@ async fn duplicate_identity_is_reported_and_listed_once() {
 async fn stands_aside(lab: &Lab, node: &Node) {
     // One client endpoint per node, because a single one would treat both as the same peer.
     let client = Client::new(lab.endpoint().await);
-    let mut views = node.watch();
+    let mut views = node.discovery().watch();
     loop {
         let channels = client.status(addr(node)).await.unwrap().channels;
         let identity = channels.into_iter().find(|(name, _)| name == "identity");

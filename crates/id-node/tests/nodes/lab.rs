@@ -120,10 +120,10 @@ pub(crate) fn addr(node: &Node) -> EndpointAddr {
 
 /// Waits for a view that satisfies `wanted`, and returns it.
 pub(crate) async fn until(node: &Node, what: &str, wanted: impl Fn(&View) -> bool) -> Arc<View> {
-    let mut views = node.watch();
+    let mut views = node.discovery().watch();
     match timeout(TIMEOUT, views.wait_for(|view| wanted(view))).await {
         Ok(view) => view.expect("the node runs").clone(),
-        Err(_) => panic!("{what}: not after {TIMEOUT:?}; {:#?}", node.view()),
+        Err(_) => panic!("{what}: not after {TIMEOUT:?}; {:#?}", node.discovery().view()),
     }
 }
 

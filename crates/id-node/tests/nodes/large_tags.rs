@@ -33,7 +33,7 @@ fn has(announcement: &SignedAnnouncement, tags: &Tags) -> bool {
 
 async fn tagged(lab: &Lab, config: NodeConfig, tags: &Tags) -> Node {
     let node = lab.node(config).await;
-    node.set_tags(tags.clone()).await;
+    node.discovery().set_tags(tags.clone()).await;
     until(&node, "it signs its tags", |view| has(&view.own, tags)).await;
     node
 }
@@ -98,9 +98,9 @@ async fn neighbour_relays_the_set_of_an_author_that_refuses_the_caller() {
         let config = through(&[&relay], NodeConfig::new(Network::public()));
         let reader = Node::spawn(endpoint, config).await.unwrap();
         sees(&reader, &author, &before).await;
-        author.set_tags(after.clone()).await;
+        author.discovery().set_tags(after.clone()).await;
         sees(&reader, &author, &after).await;
-        assert_eq!(reader.view().stats.tags_fetched, 2);
+        assert_eq!(reader.discovery().view().stats.tags_fetched, 2);
     })
     .await;
 }
@@ -146,8 +146,10 @@ async fn request_needs_membership_and_waits_for_the_set() {
         let refused = request("other", &before, Duration::ZERO).await;
         assert_eq!(refused.unwrap_err().kind, FailKind::NotMember);
         assert_eq!(request("s", &after, Duration::ZERO).await.unwrap(), []);
-        let (sets, ()) =
-            tokio::join!(request("s", &after, MAX_TAGS_WAIT), node.set_tags(after.clone()));
+        let (sets, ()) = tokio::join!(
+            request("s", &after, MAX_TAGS_WAIT),
+            node.discovery().set_tags(after.clone())
+        );
         assert_eq!(sets.unwrap(), [TagSet::from(&after)]);
     })
     .await;

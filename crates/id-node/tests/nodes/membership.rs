@@ -16,8 +16,8 @@ async fn nodes_find_each_other_through_one_of_them() {
         let nodes = lab.settled(5).await;
         for node in &nodes {
             let others = nodes.iter().filter(|other| other.id() != node.id());
-            assert_eq!(known_ids(&node.view()), ids(others));
-            assert!(!node.view().isolated);
+            assert_eq!(known_ids(&node.discovery().view()), ids(others));
+            assert!(!node.discovery().view().isolated);
         }
     })
     .await;
@@ -30,7 +30,7 @@ async fn late_bootstrap_peer_is_retried() {
         let config =
             NodeConfig { bootstrap: vec![late.addr()], ..NodeConfig::new(Network::public()) };
         let early = lab.node(config).await;
-        assert!(early.view().isolated);
+        assert!(early.discovery().view().isolated);
         let late = Node::spawn(late, NodeConfig::new(Network::public())).await.unwrap();
         all_know_all(&[early, late]).await;
     })
@@ -62,8 +62,8 @@ async fn name_and_blob_count_changes_propagate() {
     lab(async |lab| {
         let nodes = lab.settled(3).await;
         let changing = nodes[0].id();
-        nodes[0].set_name(Some("käse".to_owned())).await.unwrap();
-        nodes[0].set_blob_count(7).await;
+        nodes[0].discovery().set_name(Some("käse".to_owned())).await.unwrap();
+        nodes[0].discovery().set_blob_count(7).await;
         for node in &nodes[1..] {
             until(node, "the new name and count", |view| {
                 entry(view, changing).is_some_and(|entry| {
@@ -73,7 +73,7 @@ async fn name_and_blob_count_changes_propagate() {
             })
             .await;
         }
-        assert_eq!(nodes[0].view().own.name.as_deref(), Some("käse"));
+        assert_eq!(nodes[0].discovery().view().own.name.as_deref(), Some("käse"));
     })
     .await;
 }
@@ -84,9 +84,9 @@ async fn invalid_name_is_rejected() {
         let config =
             NodeConfig { name: Some("good".to_owned()), ..NodeConfig::new(Network::public()) };
         let node = lab.node(config).await;
-        node.set_name(Some("\u{1b}[2J".to_owned())).await.unwrap_err();
-        node.set_name(Some("x".repeat(65))).await.unwrap_err();
-        assert_eq!(node.view().own.name.as_deref(), Some("good"));
+        node.discovery().set_name(Some("\u{1b}[2J".to_owned())).await.unwrap_err();
+        node.discovery().set_name(Some("x".repeat(65))).await.unwrap_err();
+        assert_eq!(node.discovery().view().own.name.as_deref(), Some("good"));
         let config = NodeConfig { name: Some(String::new()), ..NodeConfig::new(Network::public()) };
         Node::spawn(lab.endpoint().await, config).await.unwrap_err();
     })
@@ -106,7 +106,7 @@ async fn observer_sees_members_but_is_unlisted() {
         // arrives, any goodbye would have too.
         let id = observer.id();
         observer.shutdown().await;
-        nodes[0].set_blob_count(1).await;
+        nodes[0].discovery().set_blob_count(1).await;
         for node in &nodes[1..] {
             until(node, "the change", |view| {
                 entry(view, nodes[0].id()).is_some_and(|entry| entry.announcement.blob_count == 1)
@@ -114,9 +114,9 @@ async fn observer_sees_members_but_is_unlisted() {
             .await;
         }
         for node in &nodes {
-            assert!(!knows(&node.view(), id));
-            assert_eq!(node.view().entries.len(), 2);
-            assert_eq!(node.view().stats.removed(RemovalReason::Left), 0);
+            assert!(!knows(&node.discovery().view(), id));
+            assert_eq!(node.discovery().view().entries.len(), 2);
+            assert_eq!(node.discovery().view().stats.removed(RemovalReason::Left), 0);
         }
     })
     .await;
@@ -134,8 +134,8 @@ async fn networks_with_different_secrets_do_not_see_each_other() {
         all_know_all(&a_s).await;
         all_know_all(&b_s).await;
         for node in a_s.iter().chain(&b_s) {
-            assert_eq!(node.view().entries.len(), 1);
-            assert_eq!(node.view().neighbours, known_ids(&node.view()));
+            assert_eq!(node.discovery().view().entries.len(), 1);
+            assert_eq!(node.discovery().view().neighbours, known_ids(&node.discovery().view()));
         }
     })
     .await;
@@ -157,7 +157,7 @@ async fn restarted_node_rejoins_through_saved_peers() {
             until(node, "the node is known", |view| knows(view, id)).await;
             until(&first, "the others are known", |view| knows(view, node.id())).await;
         }
-        let last_seq = first.view().own.seq();
+        let last_seq = first.discovery().view().own.seq();
         first.shutdown().await;
         for node in &nodes {
             until(node, "the node has left", |view| !knows(view, id)).await;
@@ -166,7 +166,7 @@ async fn restarted_node_rejoins_through_saved_peers() {
         let started = Instant::now();
         let second = start(&[]).await;
         assert_eq!(second.id(), id);
-        assert!(second.view().own.seq() > last_seq);
+        assert!(second.discovery().view().own.seq() > last_seq);
         for node in &nodes {
             until(&second, "the others are known again", |view| knows(view, node.id())).await;
             until(node, "the node is known again", |view| knows(view, id)).await;

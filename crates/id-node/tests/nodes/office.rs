@@ -61,12 +61,15 @@ impl Office {
     /// Sets how long the node warns before it replaces the secret by itself.
     pub(crate) async fn set_rekey_notice(&self, notice: Duration) {
         let settings = SecretSettings::of(self.network());
-        self.node.set_secrets(SecretSettings { rekey_notice: Some(notice), ..settings }).await;
+        self.node
+            .discovery()
+            .set_secrets(SecretSettings { rekey_notice: Some(notice), ..settings })
+            .await;
     }
 
     /// Returns the network of the secret in use.
     pub(crate) fn network(&self) -> Network {
-        self.node.networks().remove(0)
+        self.node.discovery().networks().remove(0)
     }
 
     /// Returns an invitation to the roster, for one node unless it has a lease.

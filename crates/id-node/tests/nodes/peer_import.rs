@@ -25,8 +25,11 @@ async fn import(
     to: &Node,
     announcements: Vec<SignedAnnouncement>,
 ) -> Result<DiscoverReport, FailKind> {
-    let session =
-        Client::new(by.clone()).with_network(to.network().clone()).connect(addr(to)).await.unwrap();
+    let session = Client::new(by.clone())
+        .with_network(to.discovery().network().clone())
+        .connect(addr(to))
+        .await
+        .unwrap();
     let reports = session.discover(announcements).try_collect::<Vec<_>>().await;
     let reports = reports.map_err(|error| error.kind)?;
     let [report] = <[_; 1]>::try_from(reports).expect("one request");
@@ -39,11 +42,12 @@ async fn isolated_node_joins_through_imported_peers() {
         let network = lab.settled(3).await;
         let operator = lab.endpoint().await;
         let fresh = with_operator(lab, &operator).await;
-        assert!(fresh.view().isolated);
-        let found: Vec<_> = network.iter().map(|node| node.view().own.clone()).collect();
+        assert!(fresh.discovery().view().isolated);
+        let found: Vec<_> =
+            network.iter().map(|node| node.discovery().view().own.clone()).collect();
         let report = import(&operator, &fresh, found.clone()).await.unwrap();
         assert_eq!((report.n_new, report.refused.len()), (3, 0));
-        assert!(network.iter().all(|node| knows(&fresh.view(), node.id())), "at once");
+        assert!(network.iter().all(|node| knows(&fresh.discovery().view(), node.id())), "at once");
 
         until(&fresh, "it has joined", |view| !view.isolated).await;
         until(&network[0], "the others know it", |view| knows(view, fresh.id())).await;
@@ -60,7 +64,7 @@ async fn imported_entry_names_the_operator_as_source() {
     lab(async |lab| {
         let operator = lab.endpoint().await;
         let (node, gone) = (with_operator(lab, &operator).await, lab.slow(&[]).await);
-        let said = gone.view().own.clone();
+        let said = gone.discovery().view().own.clone();
         gone.endpoint().close().await;
         assert_eq!(import(&operator, &node, vec![said.clone()]).await.unwrap().n_new, 1);
         let client = Client::new(lab.endpoint().await);
@@ -82,12 +86,13 @@ async fn private_network_imports_only_peers_that_prove_the_secret() {
         config.membership.access.operators.insert(operator.id());
         let node = lab.node(config).await;
         let outsider = lab.node(NodeConfig::new(private("theirs"))).await;
-        let mut claim = (*outsider.view().own).clone();
-        claim.network_tag = node.network().tag();
+        let mut claim = (*outsider.discovery().view().own).clone();
+        claim.network_tag = node.discovery().network().tag();
         let claim = SignedAnnouncement::sign(claim, outsider.endpoint().secret_key()).unwrap();
 
-        let report =
-            import(&operator, &node, vec![claim, member.view().own.clone()]).await.unwrap();
+        let report = import(&operator, &node, vec![claim, member.discovery().view().own.clone()])
+            .await
+            .unwrap();
         let reasons: Vec<_> = report.refused.iter().map(|(word, n)| (word.as_str(), *n)).collect();
         assert_eq!((report.n_new, reasons), (1, vec![("refused_unproven", 1)]));
         let view = until(&node, "it has joined", |view| !view.isolated).await;
@@ -101,15 +106,15 @@ async fn import_requires_operator_rights() {
     lab(async |lab| {
         let (node, other) = (lab.slow(&[]).await, lab.slow(&[]).await);
         let operator = lab.endpoint().await;
-        let found = || vec![other.view().own.clone()];
+        let found = || vec![other.discovery().view().own.clone()];
         assert_eq!(import(&operator, &node, found()).await, Err(FailKind::NotOperator));
-        assert!(!knows(&node.view(), other.id()));
+        assert!(!knows(&node.discovery().view(), other.id()));
 
         let named = AccessList { operators: [operator.id()].into(), ..AccessList::default() };
-        node.set_access(named).await;
+        node.discovery().set_access(named).await;
         assert_eq!(import(&operator, &node, found()).await.unwrap().n_new, 1);
         until(&node, "it is listed", |view| knows(view, other.id())).await;
-        node.set_access(AccessList::default()).await;
+        node.discovery().set_access(AccessList::default()).await;
         assert_eq!(import(&operator, &node, found()).await, Err(FailKind::NotOperator));
     })
     .await;
@@ -121,7 +126,7 @@ async fn import_reports_rejections_by_reason() {
         let operator = lab.endpoint().await;
         let (node, other) = (with_operator(lab, &operator).await, lab.slow(&[]).await);
         let elsewhere = lab.node(NodeConfig::new(Network::derive("a", "b").unwrap())).await;
-        let found = [&elsewhere, &other, &node].map(|node| node.view().own.clone());
+        let found = [&elsewhere, &other, &node].map(|node| node.discovery().view().own.clone());
         let report = import(&operator, &node, found.to_vec()).await.unwrap();
         assert_eq!((report.n_new, report.total()), (1, Some(3)));
         let reasons: Vec<_> = report.refused.iter().map(|(word, n)| (word.as_str(), *n)).collect();
@@ -139,7 +144,7 @@ async fn shutdown_aborts_an_import() {
         let (node, other) = (with_operator(lab, &operator).await, lab.slow(&[]).await);
         let session = Client::new(operator).connect(addr(&node)).await.unwrap();
         // Too many to finish, so only the shutdown ends the import.
-        let endless = std::iter::repeat_n(other.view().own.clone(), 1_000_000);
+        let endless = std::iter::repeat_n(other.discovery().view().own.clone(), 1_000_000);
         let mut reports = Box::pin(session.discover(endless));
         assert!(reports.try_next().await.unwrap().is_some());
         let rest = async {

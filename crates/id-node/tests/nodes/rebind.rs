@@ -29,7 +29,8 @@ async fn bind() -> (Endpoint, SocketAddr) {
 
 async fn join(peer: &Node) -> (Discovery, SocketAddr) {
     let (endpoint, at) = bind().await;
-    let builder = Discovery::builder(endpoint, peer.network().clone()).bootstrap([addr(peer)]);
+    let builder =
+        Discovery::builder(endpoint, peer.discovery().network().clone()).bootstrap([addr(peer)]);
     (builder.spawn().await.unwrap(), at)
 }
 
@@ -79,7 +80,7 @@ async fn node_shutdown_frees_the_port() {
             let (endpoint, at) = bind().await;
             let config = through(&[&peer], fast(private("rebind")));
             let node = Node::spawn(endpoint, config).await.unwrap();
-            awaited("the peer", node.joined(Duration::from_secs(60))).await.unwrap();
+            awaited("the peer", node.discovery().joined(Duration::from_secs(60))).await.unwrap();
             node.shutdown().await;
             UdpSocket::bind(at).unwrap_or_else(|error| panic!("round {round}: {error}"));
         }

@@ -41,12 +41,12 @@ async fn whoami_and_status_describe_the_node() {
         assert_eq!((about.node_id, about.table_size), (nodes[0].id(), 2));
         assert_eq!(about.features, ["gossip"]);
         assert!(about.agent.starts_with("id-node/"));
-        assert_eq!(about.announcement, nodes[0].view().own);
+        assert_eq!(about.announcement, nodes[0].discovery().view().own);
 
         let status = client.status(addr(&nodes[0])).await.unwrap();
         assert_eq!(status.table_size, 2);
         assert!(!status.isolated);
-        assert_eq!(status.neighbours, nodes[0].view().neighbours);
+        assert_eq!(status.neighbours, nodes[0].discovery().view().neighbours);
         let counters: std::collections::BTreeMap<_, _> = status.counters.into_iter().collect();
         assert!(counters["believed"] >= 2);
         assert_eq!(counters["refused_bad_signature"], 0);
@@ -99,7 +99,7 @@ async fn node_without_gossip_responds_but_is_unlisted() {
         assert!(!status.isolated);
         assert!(status.channels.contains(&("gossip".to_owned(), "disabled".to_owned())));
         for node in &nodes {
-            assert_eq!(node.view().entries.len(), 1);
+            assert_eq!(node.discovery().view().entries.len(), 1);
         }
     })
     .await;

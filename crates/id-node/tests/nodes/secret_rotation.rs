@@ -50,9 +50,10 @@ async fn change(by: &Endpoint, at: &Node, network: &Network, change: SecretChang
 async fn are_in(nodes: &[&Node], networks: &[&Network]) {
     let wanted: Vec<_> = networks.iter().map(|network| network.tag()).collect();
     for node in nodes {
-        let mut changes = node.watch_networks();
+        let mut changes = node.discovery().watch_networks();
         let arrived = async {
-            while node.networks().iter().map(Network::tag).collect::<Vec<_>>() != wanted {
+            while node.discovery().networks().iter().map(Network::tag).collect::<Vec<_>>() != wanted
+            {
                 changes.next().await.unwrap();
             }
         };
@@ -116,19 +117,19 @@ async fn large_tags_stay_whole_during_a_secret_change() {
         let reader = member(lab, homes[0].path(), key.public(), &[]).await;
         let author = member(lab, homes[1].path(), key.public(), &[&reader]).await;
         let (before, after) = (pod_tags("eu-central-1"), pod_tags("us-east-2"));
-        author.set_tags(before).await;
+        author.discovery().set_tags(before).await;
         sees(&reader, &author, &pod_tags("eu-central-1")).await;
         let rotation = async {
             let operator = lab.endpoint_of(key.clone()).await;
             let old = change(&operator, &reader, &private("old"), SecretChange::Add(None)).await;
-            author.set_tags(after.clone()).await;
+            author.discovery().set_tags(after.clone()).await;
             sees(&reader, &author, &after).await;
             let new = change(&operator, &reader, &old, SecretChange::Use).await;
             let new = change(&operator, &reader, &new, SecretChange::Remove).await;
             are_in(&[&reader, &author], &[&new]).await;
             sees(&reader, &author, &after).await;
         };
-        let mut views = reader.watch();
+        let mut views = reader.discovery().watch();
         let lacks_set = views
             .wait_for(|view| view.entries.iter().any(|it| it.announcement.tag("url").is_none()));
         tokio::select! {
@@ -165,7 +166,10 @@ async fn revoked_node_does_not_get_the_new_secret() {
         are_in(&[first, second], &[&new, &old]).await;
         change(&operator, first, &new, SecretChange::Remove).await;
         are_in(&[first, second], &[&new]).await;
-        assert!(knows(&first.view(), second.id()) && knows(&second.view(), first.id()));
+        assert!(
+            knows(&first.discovery().view(), second.id())
+                && knows(&second.discovery().view(), first.id())
+        );
 
         until(&stolen, "the stolen machine lists nobody", |view| view.entries.is_empty()).await;
         are_in(&[&stolen], &[&old]).await;
@@ -280,7 +284,7 @@ async fn stranded_machine_loses_lists_and_files_while_members_keep_them() {
         let (mut events, guest_id) = (server.id.events(), guest.id.id());
         guest.stop().await;
 
-        let mut changes = office.node.watch_networks();
+        let mut changes = office.node.discovery().watch_networks();
         while office.network().tag() == old.tag() {
             awaited("the automatic change", changes.next()).await.unwrap();
         }

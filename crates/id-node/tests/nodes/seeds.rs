@@ -27,7 +27,7 @@ fn seed(addr: SocketAddr) -> Seed {
 
 /// Waits until the status line of the DNS channel contains `text`.
 async fn await_status(lab: &Lab, node: &Node, text: &str) {
-    let client = Client::new(lab.endpoint().await).with_network(node.network().clone());
+    let client = Client::new(lab.endpoint().await).with_network(node.discovery().network().clone());
     let matches = |(channel, line): &(String, String)| channel == "dns" && line.contains(text);
     awaited(text, async {
         while !client.status(addr(node)).await.unwrap().channels.iter().any(matches) {}
@@ -70,10 +70,10 @@ async fn status_explains_seeds_that_yield_no_peer() {
             (silent.local_addr().unwrap(), "no response"),
             ("[::1]:1".parse().unwrap(), "no address of a bound IP version"),
         ] {
-            node.set_seeds(vec![seed(addr)]).await;
+            node.discovery().set_seeds(vec![seed(addr)]);
             await_status(lab, &node, text).await;
         }
-        node.set_seeds(Vec::new()).await;
+        node.discovery().set_seeds(Vec::new());
         await_status(lab, &node, "disabled").await;
     })
     .await;
@@ -97,7 +97,7 @@ async fn host_without_a_valid_proof_gets_no_gossip_connection() {
             let mock = lab.endpoint().await;
             mock.set_alpns(vec![META_ALPN.to_vec(), iroh_gossip::ALPN.to_vec()]);
             let node = lab.node(NodeConfig::new(private("apple"))).await;
-            node.set_seeds(vec![seed(socket(&mock))]).await;
+            node.discovery().set_seeds(vec![seed(socket(&mock))]);
             // A join would follow the first response at once, before the retry.
             let mut n_requests = 0;
             while n_requests < 2 {

@@ -54,9 +54,9 @@ async fn critical_task_fails_the_node() {
             let node = node(lab, None).await;
             let server = serve(&node, "").await;
             assert_eq!(get(&server, "/livez").await.status, 200);
-            awaited(task, node.supervisor().started(task)).await;
-            node.supervisor().inject_panic(task);
-            assert_eq!(timeout(LIMIT, node.failed()).await.unwrap().task, task);
+            awaited(task, node.discovery().supervisor().started(task)).await;
+            node.discovery().supervisor().inject_panic(task);
+            assert_eq!(timeout(LIMIT, node.discovery().failed()).await.unwrap().task, task);
             awaited("the end of the events", node.events().count()).await;
             assert_eq!(get(&serve(&node, "").await, "/livez").await.status, 503, "{task}");
             awaited("the shutdown", node.shutdown()).await;
@@ -71,7 +71,7 @@ async fn restarted_tasks_still_find_peers() {
     let dht = || Some(DhtBootstrap::Private(testnet.bootstrap.clone()));
     lab(async |lab| {
         let first = node(lab, dht()).await;
-        let (server, supervisor) = (serve(&first, "").await, first.supervisor());
+        let (server, supervisor) = (serve(&first, "").await, first.discovery().supervisor());
         let all: BTreeSet<_> = CRITICAL.into_iter().chain(RESTARTED).collect();
         for task in &all {
             awaited(task, supervisor.started(task)).await;
@@ -117,7 +117,7 @@ async fn death_of_irohs_actor_fails_the_node() {
         assert_eq!(get(&server, "/livez").await.status, 200);
         node.endpoint().address_lookup().unwrap().add(PanickingLookup);
         node.endpoint().connect(SecretKey::generate().public(), b"any").await.unwrap_err();
-        assert_eq!(timeout(LIMIT, node.failed()).await.unwrap().task, "endpoint");
+        assert_eq!(timeout(LIMIT, node.discovery().failed()).await.unwrap().task, "endpoint");
         assert_eq!(get(&server, "/livez").await.status, 503);
     })
     .await;

@@ -73,7 +73,7 @@ fn invalid_announcements(node: &Node) -> Vec<(&'static str, Vec<u8>, Refusal)> {
         ),
         ("old", of(&|a| a.timestamp_secs = seconds_from_now(-skew - 60)), Refusal::Expired),
         ("for another network", of(&|a| a.network_tag = elsewhere.tag()), Refusal::OtherNetwork),
-        ("about the node itself", forged(node.view().own.bytes()), Refusal::OwnId),
+        ("about the node itself", forged(node.discovery().view().own.bytes()), Refusal::OwnId),
     ]
 }
 
@@ -129,7 +129,7 @@ async fn invalid_gossip_is_rejected() {
             assert_eq!(view.entries.len(), 2);
             assert!((at_least..=n_expected).contains(&n_refused(&view)), "{:?}", view.stats);
         }
-        let view = nodes[0].view();
+        let view = nodes[0].discovery().view();
         for reason in Refusal::ALL.iter().filter(|reason| !ORDINARY.contains(reason)) {
             assert_eq!(view.stats.refused(*reason), expected(*reason, &cases), "{reason:?}");
         }

@@ -345,7 +345,7 @@ mod tests {
             NodeConfig { blobs: Some(BlobStore::Memory), ..NodeConfig::new(network.clone()) };
         let node = Node::spawn(endpoint::bind(options()).await.unwrap(), config).await.unwrap();
         let writers = AccessList { writers: [key.public()].into(), ..AccessList::default() };
-        node.set_access(writers).await;
+        node.discovery().set_access(writers).await;
         let addr = EndpointAddr::new(node.id()).with_ip_addr(node.endpoint().bound_sockets()[0]);
         let ask = AskSettings {
             nodes: vec![addr],

@@ -70,12 +70,12 @@ impl Nodes {
         let key = self.data_dir.make_operator_key().unwrap().public();
         let access =
             AccessList { own: [key].into(), operators: [key].into(), ..AccessList::default() };
-        self.nodes[0].set_access(access).await;
+        self.nodes[0].discovery().set_access(access).await;
     }
 
     async fn agreed(&self) {
         let n_others = self.nodes.len() - 1;
-        while self.nodes.iter().any(|node| node.view().entries.len() < n_others) {
+        while self.nodes.iter().any(|node| node.discovery().view().entries.len() < n_others) {
             sleep(Duration::from_millis(20)).await;
         }
     }
@@ -114,8 +114,8 @@ fn runtime_file(node: &Node) -> RuntimeFile {
         node_id: node.id(),
         addrs: node.endpoint().bound_sockets(),
         pid: std::process::id(),
-        topic: node.network().topic().to_owned(),
-        network_tag: node.network().tag().to_string(),
+        topic: node.discovery().network().topic().to_owned(),
+        network_tag: node.discovery().network().tag().to_string(),
         http: None,
     }
 }

@@ -87,7 +87,7 @@ pub(crate) async fn follow_file(given: &Given, node: &Node) {
         let file = file.clone();
         let Ok(Some(invitation)) = spawn_blocking(move || in_file(&file)).await else { continue };
         if last.replace(invitation.key.public()) != Some(invitation.key.public()) {
-            node.offer_invitation(invitation).await;
+            node.discovery().offer_invitation(invitation).await;
         }
     }
 }

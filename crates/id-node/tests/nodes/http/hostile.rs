@@ -29,7 +29,7 @@ async fn hostile_name_is_escaped_losslessly() {
         let introducer = key.public();
         let other = MadeUp { announcement, introducer, age: Duration::ZERO, last_dial: None };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let own = node.view().own.clone();
+        let own = node.discovery().view().own.clone();
         let endpoint = node.endpoint().clone();
         let server = serve_http(listener, endpoint, own, vec![other]).unwrap();
         let json = get(&server, "/peers.json").await.body;

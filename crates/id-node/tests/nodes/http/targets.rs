@@ -52,8 +52,8 @@ impl Machine {
     }
 
     async fn await_loss(&self, other: &Node) {
-        let (id, mut views) = (other.id(), self.node.watch());
-        let is_gone = || self.node.gone().any(|it| it.id == id);
+        let (id, mut views) = (other.id(), self.node.discovery().watch());
+        let is_gone = || self.node.discovery().gone().any(|it| it.id == id);
         let gone = async {
             while !is_gone() {
                 views.changed().await.unwrap();
@@ -118,7 +118,7 @@ async fn target_is_the_http_address_not_that_of_quic() {
 
         let listener = TcpListener::bind("127.0.0.4:0").await.unwrap();
         let moved = birch.node.serve_http(listener, HostNames::default()).unwrap();
-        birch.node.set_tags(pointing_at(moved.addr())).await;
+        birch.node.discovery().set_tags(pointing_at(moved.addr())).await;
         until(&ash.node, "the new address is announced", |view| {
             view.entries.iter().any(|it| it.announcement.tag("http-ip") == Some("127.0.0.4"))
         })
@@ -135,7 +135,7 @@ async fn large_tags_are_in_labels_documents_and_the_search() {
         let birch = Machine::start(lab, "birch", "127.0.0.1", &[&ash.node]).await;
         let notes = "n".repeat(4000);
         let tags = Tags::new([("topology.kubernetes.io/region", "eu"), ("notes", &notes)]).unwrap();
-        birch.node.set_tags(with_listener(&tags, birch.server.addr()).unwrap()).await;
+        birch.node.discovery().set_tags(with_listener(&tags, birch.server.addr()).unwrap()).await;
         until(&ash.node, "the tags arrive", |view| {
             view.entries.iter().any(|it| it.announcement.tag("notes").is_some())
         })

@@ -23,7 +23,7 @@ async fn first_announcement_has_the_health() {
             format!("db={port}"),
             "printer=192.0.2.1:631,check=none".to_owned(),
         ];
-        let own = Host::start(lab, &specs, &[]).await.node.view().own.clone();
+        let own = Host::start(lab, &specs, &[]).await.node.discovery().view().own.clone();
         let tags = ["svc.web", "svc.db", "svc.printer", "svc.printer.port"].map(|it| own.tag(it));
         assert_eq!(tags, ["up", "failing", "up", "none"].map(Some));
     })
