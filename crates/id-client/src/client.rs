@@ -235,7 +235,8 @@ impl Client {
         let entries = session.map_ok(move |session| {
             let (me, network) = (client.endpoint.id(), &client.network);
             let request = listing::request(network, session.proof, max_entries);
-            let first = session.request_pages(request, max_entries).boxed();
+            let first = session.request_pages(request, max_entries);
+            let first = listing::with_fallback(first, network, &session, max_entries);
             let others = session.for_accepted_secrets(me, network);
             client.verified(session, merged_tables::tables(first, others, max_entries))
         });
@@ -289,9 +290,10 @@ impl Transport for Client {
             let Sent { session, response } = sent.await?;
             let paths = crate::hubs::name_hubs(&endpoint, &session.remote_id(), session.paths());
             let reached = [Reply::Connected(session.route()), Reply::Paths(paths)];
-            let others = session.for_accepted_secrets(me, &network);
-            let pages = async move { Ok(session.read_peer_pages(response?, max_entries)) };
-            let first = pages.try_flatten_stream().boxed();
+            let (others, reader) = (session.for_accepted_secrets(me, &network), session.clone());
+            let pages = async move { Ok(reader.read_peer_pages(response?, max_entries)) };
+            let first = pages.try_flatten_stream();
+            let first = listing::with_fallback(first, &network, &session, max_entries);
             let pages = merged_tables::tables(first, others, max_entries);
             Ok(stream::iter(reached).map(Ok).chain(pages.map_ok(Reply::Page)))
         };

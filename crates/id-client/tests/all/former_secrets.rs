@@ -120,7 +120,13 @@ async fn client_without_former_tags_sends_list_peers() {
 }
 
 #[tokio::test]
-async fn errors_end_the_listing() {
+async fn unsupported_falls_back_on_the_same_connection() {
+    let all = vec![MetaResponse::error(ErrorCode::Unsupported, "unknown request 25")];
+    check(informed(), all, &[Request::All("new"), Request::Plain("new")], (1, None)).await;
+}
+
+#[tokio::test]
+async fn other_and_later_errors_do_not_fall_back() {
     let all = vec![MetaResponse::error(ErrorCode::Busy, "later")];
     check(informed(), all, &[Request::All("new")], (0, Some(FailKind::Busy))).await;
     let all = vec![page(&["new"], true).await, MetaResponse::error(ErrorCode::Unsupported, "no")];
