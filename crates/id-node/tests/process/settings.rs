@@ -18,7 +18,9 @@ fn file(content: &str) -> (TempDir, PathBuf) {
 
 #[tokio::test]
 async fn flag_overrides_variable_overrides_file() {
-    let (_dir, config) = file("name = \"file\"\ntopic = \"file\"\nephemeral = true");
+    let (_dir, config) = file(
+        "name = 'file'\ntopic = 'file'\ntopic-secret = 'id-public-discovery-v1'\nephemeral = true",
+    );
     let config = config.to_str().unwrap();
     let node = || crate::lab::offline().args(["--config", config]);
     let both = async |node: crate::lab::IdNode| {

@@ -70,7 +70,8 @@ fn suspected(outputs: &[Output]) -> Vec<PublicKey> {
 fn silent_neighbour_is_suspected_unless_isolated() {
     let (mut world, peers) = network(2);
     let silent = peers[0].id();
-    assert!(world.silence(silent, true).is_empty(), "it is no neighbour");
+    let outputs = world.silence(silent, true);
+    assert!(matches!(outputs[..], [Output::Disconnect(it)] if it == silent), "it is no neighbour");
     world.handle(Input::NeighbourUp(silent));
     assert_eq!(suspected(&world.silence(silent, true)), [silent]);
     assert!(!world.node.is_isolated());
