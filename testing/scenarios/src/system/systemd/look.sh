@@ -17,7 +17,12 @@ is_named() { id-cli status | grep -q "^name: $1$"; }
 has_status() { says StatusText | grep -q "$1"; }
 has_restarted() { [ "$(says NRestarts)" = "$1" ] && [ "$(says ActiveState)" = active ]; }
 
-systemctl start id-node && systemctl stop id-node; is "it starts without a secret" $?
+! systemctl start id-node && [ "$(says ExecMainStatus)" = 2 ]; is "it refuses its topic without a secret" $?
+systemctl reset-failed id-node
+settings=$(cat /etc/id-node/id-node.toml)
+: > /etc/id-node/id-node.toml
+systemctl start id-node && systemctl stop id-node; is "it starts without a topic and a secret" $?
+echo "$settings" > /etc/id-node/id-node.toml
 install -D --mode 600 /stage/topic-secret "$secret"
 systemctl start id-node; is "it starts" $?
 pid=$(says MainPID)
