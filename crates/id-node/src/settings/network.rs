@@ -126,7 +126,8 @@ pub(super) fn check_public_on_purpose(
     {
         bail!(
             "{} names the topic `{}`, but the node has no secret, so anybody could join: give it the \
-             secret, run `id-node join`, or for an open network write `topic-secret = \"{DEFAULT_SECRET}\"`",
+             secret, remove the topic and run `id-node join`, or for an open network write \
+             `topic-secret = \"{DEFAULT_SECRET}\"`",
             file.display(),
             network.topic()
         );
