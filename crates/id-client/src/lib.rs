@@ -81,7 +81,7 @@ pub use error::{AskError, FailKind};
 pub use hubs::Hubs;
 pub use id_proto;
 pub use id_proto::{
-    Network, PeerState,
+    Network, Peer, PeerEvent, PeerState,
     services::{Health, Offer},
 };
 pub use iroh;

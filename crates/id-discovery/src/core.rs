@@ -8,7 +8,6 @@ pub(crate) mod access;
 pub(crate) mod backoff;
 pub(crate) mod counters;
 mod entitlements;
-pub(crate) mod event;
 pub(crate) mod failure_detector;
 pub(crate) mod hubs;
 mod interface;
@@ -25,12 +24,13 @@ pub(crate) mod standing;
 pub(crate) mod timings;
 pub(crate) mod trust;
 
+pub use id_proto::{Peer, PeerEvent, RegisterError};
+
 pub use self::entitlements::Entitlements;
 pub(crate) use self::{
     access::AccessList,
     backoff::with_jitter,
     counters::Counts,
-    event::{Peer, PeerEvent, RegisterError},
     membership::{Now, View},
     rate_limit::{Bucket, PeerBuckets, Rate, make_room},
     trust::KeyringHint,

@@ -42,9 +42,8 @@ pub use crate::{
     api::{builder::Builder, discovery::Discovery, invitation::Invitation, loss::PEER_LOST},
     bootstrap::DhtBootstrap,
     core::{
-        Role,
+        Peer, PeerEvent, RegisterError, Role,
         access::AccessList,
-        event::{Peer, PeerEvent, RegisterError},
         membership::MembershipConfig,
         standing::{Standing, StandingState},
     },

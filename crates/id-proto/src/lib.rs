@@ -19,6 +19,7 @@ mod announcement;
 mod blob;
 mod discover;
 mod error;
+mod event;
 mod explain;
 mod host;
 mod items;
@@ -54,6 +55,7 @@ mod tag_set;
 mod tags;
 #[cfg(feature = "service")]
 mod tags_request;
+mod ticket;
 mod watchers;
 mod wire;
 
@@ -66,6 +68,7 @@ pub use discover::DiscoverReport;
 pub use error::{
     BadSignature, DecodeError, NetworkError, ParseBlobError, ParsePeerError, SignError,
 };
+pub use event::{PeerEvent, RegisterError};
 pub use explain::{
     AuthorBudget, Departed, Explanation, Introducer, IntroducersReport, LastDial, LastRefusal,
     Lost, NextDial, Word,
@@ -84,7 +87,7 @@ pub use names::{
 pub use network::{DEFAULT_SECRET, DEFAULT_TOPIC, MembershipProof, Network, NetworkTag};
 #[cfg(feature = "service")]
 pub use paths::{PathsRequest, PeerPath, PeerRoute, RoutesRequest};
-pub use peer::{INVISIBLE, Invitation, PeerRef, Ticket};
+pub use peer::Peer;
 #[doc(hidden)]
 pub use portable::take_portably;
 pub use query::{
@@ -116,6 +119,7 @@ pub use tag_set::{TagDigest, TagSet};
 pub use tags::{TagError, Tags};
 #[cfg(feature = "service")]
 pub use tags_request::TagsRequest;
+pub use ticket::{INVISIBLE, Invitation, PeerRef, Ticket};
 pub use watchers::{IdPrefix, Watchers};
 
 /// Runs the README's example as a doctest.

@@ -12,7 +12,7 @@ use crate::{
     error::NetworkError,
     keyring::{Keyring, SecretState},
     limits::MAX_TOPIC_LEN,
-    peer::Invitation,
+    ticket::Invitation,
     version::META_ALPN,
 };
 

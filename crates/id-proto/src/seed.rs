@@ -6,7 +6,7 @@ use iroh_base::PublicKey;
 
 use crate::{
     HostPort, ParsePeerError, PeerRef,
-    peer::{list_items, pasted, pasted_addr},
+    ticket::{list_items, pasted, pasted_addr},
 };
 
 /// A bootstrap peer in the form `[ID@]HOST[:PORT]`. A name may stand for many peers.

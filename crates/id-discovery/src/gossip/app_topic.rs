@@ -325,7 +325,7 @@ impl JoinSelector {
             return Vec::new();
         }
         let view = self.view.borrow().clone();
-        let peers = view.visible().cloned().map(Peer::new);
+        let peers = view.visible().map(|it| it.peer());
         let members: Vec<_> =
             peers.filter(|peer| (self.is_member.0)(peer)).map(|it| it.id).collect();
         let has_new_members = members.len() > std::mem::replace(&mut self.n_members, members.len());

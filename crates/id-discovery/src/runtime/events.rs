@@ -134,13 +134,13 @@ mod tests {
     #[tokio::test]
     async fn current_peers_come_first_and_lag_is_reported() {
         let sender = EventSender::default();
-        sender.send(PeerEvent::Up(Peer::new(entry(1))));
+        sender.send(PeerEvent::Up(entry(1).peer()));
         let (subscribe, mut requests) = mpsc::channel(1);
         let mut events = PeerEvents::new(subscribe);
         let answering = async {
-            sender.subscribe(requests.recv().await.unwrap(), vec![Peer::new(entry(1))]);
+            sender.subscribe(requests.recv().await.unwrap(), vec![entry(1).peer()]);
             for _ in 0..MAX_QUEUED + 7 {
-                sender.send(PeerEvent::Changed(Peer::new(entry(2))));
+                sender.send(PeerEvent::Changed(entry(2).peer()));
             }
         };
         let (first, ()) = futures::join!(events.next(), answering);
@@ -158,7 +158,7 @@ mod tests {
         let (subscribe, mut requests) = mpsc::channel(1);
         let mut events = PeerEvents::new(subscribe);
         assert!(futures::poll!(std::pin::pin!(events.next())).is_pending());
-        EventSender::default().subscribe(requests.recv().await.unwrap(), vec![Peer::new(entry(1))]);
+        EventSender::default().subscribe(requests.recv().await.unwrap(), vec![entry(1).peer()]);
         assert!(matches!(events.next().await, Some(PeerEvent::Up(_))));
     }
 

@@ -10,7 +10,7 @@ use crate::{
     HostPort,
     error::{DecodeError, ParsePeerError},
     limits::{MAX_ADDR_LEN, MAX_TICKET_LEN},
-    peer::{self, Ticket},
+    ticket::{self, Ticket},
     wire,
 };
 
@@ -41,7 +41,8 @@ impl RosterInvitation {
 
     /// Parses an invitation and its hosts.
     pub fn parse_with_hosts(s: &str) -> Result<(Self, Vec<HostPort>), ParsePeerError> {
-        peer::parse_ticket(&peer::pasted(s)).map(|WithHosts(invitation, hosts)| (invitation, hosts))
+        ticket::parse_ticket(&peer::pasted(s))
+            .map(|WithHosts(invitation, hosts)| (invitation, hosts))
     }
 }
 
@@ -61,7 +62,7 @@ impl WithHosts {
             }
         });
         Ok(Self(
-            RosterInvitation { roster, key, peers: peer::decode_peers(&v2.peers)? },
+            RosterInvitation { roster, key, peers: ticket::decode_peers(&v2.peers)? },
             hosts.collect(),
         ))
     }
@@ -72,7 +73,7 @@ impl iroh_tickets::Ticket for WithHosts {
 
     fn encode_bytes(&self) -> Vec<u8> {
         let Self(RosterInvitation { roster, key, peers }, hosts) = self;
-        let mut peers: Vec<_> = peers.iter().map(peer::encode_peer).collect();
+        let mut peers: Vec<_> = peers.iter().map(ticket::encode_peer).collect();
         if let Some(first) = peers.first_mut() {
             first
                 .addrs
@@ -86,7 +87,7 @@ impl iroh_tickets::Ticket for WithHosts {
     }
 
     fn decode_bytes(bytes: &[u8]) -> Result<Self, ParseError> {
-        Self::decode(bytes).map_err(peer::parse_error)
+        Self::decode(bytes).map_err(ticket::parse_error)
     }
 }
 
@@ -113,7 +114,7 @@ impl FromStr for RosterInvitation {
 
     /// Parses an invitation, ignoring the quotes and line breaks that mail, chat and shells add.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        peer::parse_ticket(&peer::pasted(s))
+        ticket::parse_ticket(&peer::pasted(s))
     }
 }
 

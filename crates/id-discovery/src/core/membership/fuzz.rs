@@ -344,7 +344,7 @@ impl World {
                 assert!(*seq > self.reserved);
                 self.reserved = *seq;
             }
-            Output::Emit(event) => assert!(event.subject().is_none_or(|peer| peer.id != self.me)),
+            Output::Emit(event) => assert!(event.peer().is_none_or(|peer| peer.id != self.me)),
             Output::GraftAll => {}
             other => panic!("unexpected output: {other:?}"),
         }

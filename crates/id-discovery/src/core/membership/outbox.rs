@@ -52,10 +52,15 @@ impl Outbox {
         self.outputs.push(Output::In(tag, TopicOutput::Broadcast(message)));
     }
 
-    /// Queues the events, except for peers that are held back until their tags arrive.
-    pub(super) fn emit(&mut self, events: impl IntoIterator<Item = PeerEvent>) {
-        let is_shown = |it: &PeerEvent| it.subject().is_none_or(|peer| !peer.entry().is_held());
-        self.outputs.extend(events.into_iter().filter(is_shown).map(Output::Emit));
+    /// Queues the events about a peer, unless it is held back until its tags arrive.
+    pub(super) fn emit(
+        &mut self,
+        about: &super::Entry,
+        events: impl IntoIterator<Item = PeerEvent>,
+    ) {
+        if !about.is_held() {
+            self.outputs.extend(events.into_iter().map(Output::Emit));
+        }
     }
 
     pub(super) fn news(&self) -> News {

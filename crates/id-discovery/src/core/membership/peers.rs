@@ -185,16 +185,20 @@ impl Peers {
     ) {
         self.apply_to_listed(entry, Evidence::Update, now);
         let state = self.state(&entry.node_id(), true);
-        let peer = |state| Peer::new(entry.clone()).in_state(state, None);
-        out.emit(before.state.reports(state).iter().filter_map(|report| match report {
-            Report::Up => Some(PeerEvent::Up(peer(PeerState::Here))),
-            Report::Back => Some(PeerEvent::Back(peer(PeerState::Here))),
-            Report::Suspect => Some(PeerEvent::Suspect(peer(PeerState::Suspected))),
-            Report::Lost | Report::Left => None,
-        }));
-        let has_changed = before.entry.as_ref().is_some_and(|it| !it.looks_like(entry));
+        let peer = |state| entry.peer().in_state(state, None);
+        out.emit(
+            entry,
+            before.state.reports(state).iter().filter_map(|report| match report {
+                Report::Up => Some(PeerEvent::Up(peer(PeerState::Here))),
+                Report::Back => Some(PeerEvent::Back(peer(PeerState::Here))),
+                Report::Suspect => Some(PeerEvent::Suspect(peer(PeerState::Suspected))),
+                Report::Lost | Report::Left => None,
+            }),
+        );
+        let has_changed =
+            before.entry.as_ref().is_some_and(|it| !it.looks_like(&entry.announcement));
         let shown = state.shown().filter(|_| before.is_present() && before.state == state);
-        out.emit(shown.filter(|_| has_changed).map(peer).map(PeerEvent::Changed));
+        out.emit(entry, shown.filter(|_| has_changed).map(peer).map(PeerEvent::Changed));
     }
 
     /// Applies evidence that may end a peer's presence or explain its absence, and reports that.
@@ -215,11 +219,14 @@ impl Peers {
         let evicted =
             listed.map(|entry| GonePeer { entry, state: PeerState::Lost, since, seen: since });
         let Some(gone) = self.get(peer).and_then(Record::absent).or(evicted) else { return false };
-        out.emit(reports.iter().filter_map(|report| match report {
-            Report::Lost => Some(PeerEvent::Lost(gone.shown(now))),
-            Report::Left => Some(PeerEvent::Left(gone.shown(now))),
-            Report::Up | Report::Back | Report::Suspect => None,
-        }));
+        out.emit(
+            gone.entry,
+            reports.iter().filter_map(|report| match report {
+                Report::Lost => Some(PeerEvent::Lost(gone.shown(now))),
+                Report::Left => Some(PeerEvent::Left(gone.shown(now))),
+                Report::Up | Report::Back | Report::Suspect => None,
+            }),
+        );
         out.changed = true;
         !reports.is_empty()
     }
@@ -290,7 +297,9 @@ impl Peers {
             // The successor was reported when it joined. Report it as back, or the last event for
             // this name would be the departure of its predecessor.
             let shown = table.get(&successor).filter(|_| !self.is_out_of_reach(&successor));
-            out.emit(shown.filter(|_| is_reported).cloned().map(Peer::new).map(PeerEvent::Back));
+            if is_reported && let Some(entry) = shown {
+                out.emit(entry, [PeerEvent::Back(entry.peer())]);
+            }
             self.apply(&peer, Evidence::Successor, now.mono);
         }
         if !self.is_private && entry.verified.is_none() {

@@ -7,6 +7,8 @@ mod totals;
 use std::{sync::Arc, time::Duration};
 
 pub(super) use self::totals::Totals;
+use id_proto::{SignedAnnouncement, TagSet};
+
 use super::{
     cluster::Cluster,
     history::{Fault, History, OPERATOR},
@@ -326,9 +328,13 @@ impl<'a> Checker<'a> {
         for (of, pair) in self.pairs[id].iter_mut().enumerate() {
             let listed = view.entry(&self.cluster.key(of)).filter(|entry| !entry.is_held());
             let is_same = match (listed, &mut pair.listed) {
-                (Some(entry), Some(peer)) if Arc::ptr_eq(entry, peer.entry()) => true,
+                (Some(entry), Some(peer))
+                    if is_same_copy(&entry.announcement, peer.announcement()) =>
+                {
+                    true
+                }
                 (Some(entry), Some(peer)) => {
-                    std::mem::replace(peer, Peer::new(entry.clone())).entry().looks_like(entry)
+                    entry.looks_like(std::mem::replace(peer, entry.peer()).announcement())
                 }
                 (entry, peer) => entry.is_none() && peer.is_none(),
             };
@@ -394,4 +400,10 @@ impl<'a> Checker<'a> {
 
 fn require(holds: bool, broken: Broken, what: impl FnOnce() -> String) -> Judgement {
     if holds { Ok(()) } else { Err((broken, what())) }
+}
+
+/// Returns whether one announcement is a clone of the other, without comparing their contents.
+fn is_same_copy(a: &SignedAnnouncement, b: &SignedAnnouncement) -> bool {
+    std::ptr::eq(a.bytes(), b.bytes())
+        && a.tag_set().map(TagSet::digest) == b.tag_set().map(TagSet::digest)
 }

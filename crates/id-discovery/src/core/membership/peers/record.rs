@@ -195,6 +195,6 @@ impl GonePeer<'_> {
     /// Returns the peer as applications see it.
     pub(crate) fn shown(self, now: Now) -> Peer {
         let since = now.unix.saturating_sub(self.since.age(now.mono));
-        Peer::new(self.entry.clone()).in_state(self.state, Some(since))
+        self.entry.peer().in_state(self.state, Some(std::time::UNIX_EPOCH + since))
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use id_client::FailKind;
 use id_proto::{
-    PeerEntry, SignedAnnouncement, Source, Statement, Watchers, hub, iroh_base::PublicKey,
+    Peer, PeerEntry, SignedAnnouncement, Source, Statement, Watchers, hub, iroh_base::PublicKey,
 };
 
 use super::participation::Participation;
@@ -150,8 +150,8 @@ impl Entry {
     }
 
     /// Returns whether applications see no difference between two entries of one peer.
-    pub(crate) fn looks_like(&self, other: &Self) -> bool {
-        let (a, b) = (&self.announcement, &other.announcement);
+    pub(crate) fn looks_like(&self, other: &SignedAnnouncement) -> bool {
+        let (a, b) = (&self.announcement, other);
         (&a.name, a.blob_count, &a.addrs, &a.agent) == (&b.name, b.blob_count, &b.addrs, &b.agent)
             && a.tags() == b.tags()
     }
@@ -171,6 +171,11 @@ impl Entry {
     pub(in crate::core::membership) fn last_sign_of_life(&self, doubted_at: Moment) -> Moment {
         let detection = self.timeout().step() + self.timeout().silence();
         self.heard.max(Moment::before(doubted_at.mono(), detection))
+    }
+
+    /// Returns the peer as applications see it while it is present.
+    pub(crate) fn peer(&self) -> Peer {
+        Peer::new(self.announcement.clone())
     }
 
     /// Returns whether the peer is hidden from applications until its tags arrive.

@@ -111,7 +111,7 @@ impl View {
     /// Returns a present peer as applications see it.
     #[doc(hidden)]
     pub fn peer(&self, entry: &Arc<Entry>) -> Peer {
-        let peer = Peer::new(entry.clone());
+        let peer = entry.peer();
         if self.is_suspected(&peer.id) { peer.in_state(PeerState::Suspected, None) } else { peer }
     }
 
