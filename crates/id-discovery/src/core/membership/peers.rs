@@ -44,11 +44,7 @@ pub(super) use self::redial::MAX_LOST;
 use self::{
     join::Join, newcomers::Newcomers, recalls::RecallRounds, retention::Retention, rules::Report,
 };
-pub(crate) use self::{
-    record::GonePeer,
-    saved::{SavedPeer, SavedState},
-    sites::PeerIps,
-};
+pub(crate) use self::{record::GonePeer, saved::SavedSavedState, sites::PeerIps};
 pub(super) use self::{
     record::Record,
     records::Records,
