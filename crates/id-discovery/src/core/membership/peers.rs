@@ -44,7 +44,11 @@ pub(super) use self::redial::MAX_LOST;
 use self::{
     join::Join, newcomers::Newcomers, recalls::RecallRounds, retention::Retention, rules::Report,
 };
-pub(crate) use self::{record::GonePeer, saved::SavedSavedState, sites::PeerIps};
+pub(crate) use self::{
+    record::GonePeer,
+    saved::{SavedPeer, SavedState},
+    sites::PeerIps,
+};
 pub(super) use self::{
     record::Record,
     records::Records,
@@ -53,7 +57,7 @@ pub(super) use self::{
     wait::REUNION_TIME,
 };
 use super::{Entry, Moment, Now, Outbox, Table, TagState};
-use crate::core::{AccessList, Peer, PeerEvent, failure_detector::FailureTimeout};
+use crate::core::{AccessList, PeerEvent, failure_detector::FailureTimeout};
 
 /// The records of all known peers, and the sources of evidence that concern several of them.
 #[derive(Debug, Default)]
