@@ -134,6 +134,7 @@ const HALF_SECOND: Bound = Bound::Within(Duration::from_millis(500));
 const SINGLE: &[Scenario] = &[
     s(Release, "bootstrap",                    2,  speed(2),      &join::bootstrap,                   "a node joins by another's id and address"),
     s(Ci,      "readme",                       3,  within(60),    &readme::three_machines,            "the README's commands form a private network, and its scripts report a crash"),
+    s(Ci,      "readme-ssh",                   3,  within(60),    &readme::ssh_login,                 "the README's ssh login reaches a member behind NAT, through the hub"),
     s(Ci,      "readme-public",                3,  within(120),   &readme::without_configuration,     "the README's commands form and crawl a network without configuration"),
     s(Ci,      "guide-tutorial",               1,  NONE,          &guides::tutorial::replay,         "each command of the tutorial prints what the page shows"),
     s(Ci,      "guide-peers",                  3,  NONE,          &guides::cli::peers,               "the guides' commands list, crawl, ping and watch peers"),

@@ -7,11 +7,17 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_harness::{Signal, project::capture};
+use id_harness::{Program, Signal, project::capture};
 use serde_json::Value;
 
-use super::{manual::Section, roster::until};
-use crate::{report::Finding, world::World};
+use super::{
+    manual::Section,
+    roster::until,
+    services::ssh::{SSH, SSHD},
+};
+use crate::{network::Nat, report::Finding, world::World};
+
+const LOGIN: &str = "An ssh login behind NAT";
 
 pub(super) fn commands<const N: usize>(heading: &'static str) -> Result<[String; N]> {
     let text = include_str!("../../../../README.md");
@@ -20,9 +26,7 @@ pub(super) fn commands<const N: usize>(heading: &'static str) -> Result<[String;
 
 pub(super) fn without_configuration(world: &mut World) -> Result<Finding> {
     let [start, list] = &commands("Without configuration")?;
-    let as_user = |host: usize, line: &str| {
-        format!("unset ID_CLI_DATA_DIR XDG_DATA_HOME; export HOME=\"$PWD/home{host}\"; exec {line}")
-    };
+    let as_user = |host: usize, line: &str| as_user(host, &format!("exec {line}"));
     let named = |host| as_user(host, &start.replace("attic", &format!("host-{host}")));
     let nodes = (1..=3).map(|host| world.start_shell(host, &named(host)));
     let (started, _nodes) = (Instant::now(), nodes.collect::<Result<Vec<_>>>()?);
@@ -40,30 +44,73 @@ pub(super) fn without_configuration(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(started.elapsed()))
 }
 
-pub(super) fn three_machines(world: &mut World) -> Result<Finding> {
-    let [init, invite_attic, invite_garage, join, set] =
-        &commands("Three machines in a private network")?;
-    let [addresses, expect, watch] = &commands("In a script")?;
-    let as_user = |host: usize, line: &str| {
-        format!("unset ID_CLI_DATA_DIR XDG_DATA_HOME; export HOME=\"$PWD/home{host}\"; {line}")
-    };
-    let run = |host, line: &str| capture(&mut world.shell(host, &as_user(host, line)));
-    let start =
-        |host, line: &str| world.start_shell(host, &as_user(host, &format!("exec 2>&1 {line}")));
+/// Returns a script that runs `line` with the home directory of a host's user.
+fn as_user(host: usize, line: &str) -> String {
+    format!("unset ID_CLI_DATA_DIR XDG_DATA_HOME; export HOME=\"$PWD/home{host}\"; {line}")
+}
 
-    let (started, mut nodes) = (Instant::now(), vec![start(1, init)?]);
+fn run(world: &World, host: usize, line: &str) -> Result<String> {
+    capture(&mut world.shell(host, &as_user(host, line)))
+}
+
+fn start(world: &World, host: usize, line: &str) -> Result<Program> {
+    world.start_shell(host, &as_user(host, &format!("exec 2>&1 {line}")))
+}
+
+/// Starts `cellar`, `attic` and `garage` on hosts 1 to 3, and waits until each lists all three.
+fn private_network(world: &World) -> Result<Vec<Program>> {
+    let [init, invite_attic, invite_garage, join, list] =
+        &commands("Three machines in a private network")?;
+    let mut nodes = vec![start(world, 1, init)?];
     nodes[0].value("network")?;
     for (host, invite) in [(2, invite_attic), (3, invite_garage)] {
-        fs::write(world.file(&format!("pasted{host}")), run(1, invite)?)?;
-        nodes.push(start(host, &format!("{join} <pasted{host}"))?);
+        fs::write(world.file(&format!("pasted{host}")), run(world, 1, invite)?)?;
+        nodes.push(start(world, host, &format!("{join} <pasted{host}"))?);
     }
+    // Without a node, `peers` would search the public network.
+    nodes[1..].iter().try_for_each(|node| node.value("network").map(drop))?;
+    let has_all = |table: String| ["cellar", "attic", "garage"].iter().all(|it| table.contains(it));
+    until("all list all three", || {
+        Ok((1..=3).all(|host| run(world, host, list).is_ok_and(has_all)))
+    })?;
+    Ok(nodes)
+}
+
+/// Both NATs randomise their ports, so the login can only take the hub.
+pub(super) fn ssh_login(world: &mut World) -> Result<Finding> {
+    let [offer, login] = &commands(LOGIN)?;
+    [2, 3].into_iter().try_for_each(|host| world.move_home(host, Nat::Strict))?;
+    world.mute_mdns()?;
+    let prepare = "ssh-keygen -q -t ed25519 -N '' -f key && touch ssh_config
+                   echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start";
+    run(world, 2, prepare)?;
+    let _sshd = world.start_shell(2, &SSHD.replace("2222", "22"))?;
+    until("sshd listens", || Ok(run(world, 2, "grep -q listening sshd.log").is_ok()))?;
+
+    let (started, _nodes) = (Instant::now(), private_network(world)?);
+    run(world, 2, offer)?;
+    let is_offered = "id-cli services | grep -q attic";
+    until("garage lists the service", || Ok(run(world, 3, is_offered).is_ok()))?;
+    let login = login.replacen("ssh", SSH, 1);
+    let connection = run(world, 3, &format!("{login} 'echo $SSH_CONNECTION'"))?;
+    ensure!(connection.trim_end().ends_with("127.0.0.1 22"), "the login printed {connection:?}");
+    Ok(Finding::took(started.elapsed()))
+}
+
+pub(super) fn three_machines(world: &mut World) -> Result<Finding> {
+    let [offer, _] = &commands(LOGIN)?;
+    let [addresses, expect, watch] = &commands("In a script")?;
+    let run = |host, line: &str| run(world, host, line);
+    let start = |host, line: &str| start(world, host, line);
+
+    let (started, mut nodes) = (Instant::now(), private_network(world)?);
     until("all list both newcomers", || Ok((1..=3).all(|host| run(host, expect).is_ok())))?;
     let (took, ips) = (started.elapsed(), run(1, addresses)?);
     let is_listed = |host| ips.lines().any(|ip| ip == world.network().addrs(host).0);
     ensure!([1, 2, 3].map(is_listed) == [false, true, true], "the databases are at {ips:?}");
 
     let change = Instant::now();
-    run(2, set)?;
+    run(2, &format!("{offer} tag.zone=eu"))?;
     let is_changed = "id-cli peers --depth 0 --tag zone=eu --tag svc.ssh.port=22 | grep -q attic";
     let all_see_it = || [1, 3].iter().all(|host| run(*host, is_changed).is_ok());
     until("all see the change", || Ok(all_see_it()))?;
