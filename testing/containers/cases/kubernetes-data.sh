@@ -4,7 +4,7 @@
 load_image
 found_network
 unit_dir=/var/lib/$(sed -n 's/^StateDirectory=//p' "$ROOT/packaging/systemd/id-node.service")
-move() { exits 0 documented 'test "'; }
+move() { exits 0 documented 'test "' "$ROOT/CHANGELOG.md"; }
 
 step "a node runs in the unit's directory, laid out as for a dynamic user"
 unit_user=61234
@@ -16,7 +16,7 @@ chown $unit_user invitation
 start_node server "${as_unit[@]}" id-node join --file invitation --data-dir "$unit_dir"
 unit_id=$(sed -n 's/^node id: //p' logs/server)
 
-step "the guide's move and the pod leave that directory alone"
+step "the changelog's move and the pod leave that directory alone"
 invite_pods
 move
 play
@@ -30,7 +30,7 @@ kill "$(jq .pid "$unit_dir/node.json")"
 await desk_lists desk
 rm -r /var/lib/id-node* /var/lib/private
 
-step "a pod that has used the unit's path keeps its identity through the guide's move"
+step "a pod that has used the unit's path keeps its identity through the changelog's move"
 play "s|hostPath: { path: [^,]*,|hostPath: { path: $unit_dir,|"
 [ -f "$unit_dir/identity" ] || fail "the pod does not use $unit_dir"
 identity=$(node_id "$POD")

@@ -15,7 +15,6 @@ const EXEMPT: &[[&str; 4]] = &[
     ["guides/containers",    "Docker",             "",                        "executed by testing/containers/run"],
     ["guides/containers",    "A bridge network",   "",                        "likewise"],
     ["guides/containers",    "Kubernetes",         "",                        "needs Kubernetes; testing/containers/run plays the manifest"],
-    ["guides/containers",    "Pods that use /var/lib/id-node", "",            "executed by testing/containers/run"],
     ["guides/windows-macos", "Windows",            "",                        "needs Windows"],
     ["guides/windows-macos", "macOS",              "",                        "needs macOS"],
     ["guides/backup",        RESTORE,              "sudo systemctl",          "needs systemd; see the test service::systemd"],
