@@ -15,7 +15,7 @@ pub(crate) mod hubs;
 pub(crate) mod interfaces;
 pub(crate) mod joins;
 pub(crate) mod knock;
-mod peer_ip;
+pub(crate) mod peer_ip;
 pub(crate) mod relay_preset;
 pub(crate) mod relays;
 pub(crate) mod resolver;

@@ -42,6 +42,20 @@ impl PeerEvent {
             Self::Missed(_) | Self::Unreachable(_) => None,
         }
     }
+
+    /// Replaces the peer that the event is about.
+    #[doc(hidden)]
+    pub fn map_peer(self, f: impl FnOnce(Peer) -> Peer) -> Self {
+        match self {
+            Self::Up(peer) => Self::Up(f(peer)),
+            Self::Changed(peer) => Self::Changed(f(peer)),
+            Self::Suspect(peer) => Self::Suspect(f(peer)),
+            Self::Back(peer) => Self::Back(f(peer)),
+            Self::Left(peer) => Self::Left(f(peer)),
+            Self::Lost(peer) => Self::Lost(f(peer)),
+            Self::Missed(_) | Self::Unreachable(_) => self,
+        }
+    }
 }
 
 /// An error serving the discovery protocols, which leaves the node unreachable.

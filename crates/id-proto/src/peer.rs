@@ -1,6 +1,8 @@
 //! A peer, as one node knows it.
 
-use std::time::SystemTime;
+mod ip;
+
+use std::{net::IpAddr, time::SystemTime};
 
 use iroh_base::{EndpointAddr, PublicKey};
 
@@ -15,12 +17,20 @@ pub struct Peer {
     pub state: PeerState,
     announcement: SignedAnnouncement,
     gone_since: Option<SystemTime>,
+    /// Returns the addresses of this machine, which this crate cannot read.
+    own_ips: fn() -> Vec<IpAddr>,
 }
 
 impl Peer {
     /// Creates a present peer.
     pub fn new(announcement: SignedAnnouncement) -> Self {
-        Self { id: announcement.node_id, state: PeerState::Here, announcement, gone_since: None }
+        Self {
+            id: announcement.node_id,
+            state: PeerState::Here,
+            announcement,
+            gone_since: None,
+            own_ips: Vec::new,
+        }
     }
 
     /// Sets the peer's state, and the time at which it went.

@@ -23,6 +23,7 @@ use crate::{
         standing::{Standing, StandingState},
     },
     gossip::{Audience, GossipError, GossipTopic},
+    net::peer_ip::seen_from_here,
     net::supervisor::TaskFailure,
     runtime::{
         NobodyMet, NodeError, PeerEvents,
@@ -224,7 +225,9 @@ impl Discovery {
     fn peers_in(&self, view: Arc<View>) -> impl Iterator<Item = Peer> + use<> {
         let n_entries = if self.supervisor().failure().is_none() { view.entries.len() } else { 0 };
         let visible = move |i: usize| {
-            Some(&view.entries[i]).filter(|it| !it.is_held()).map(|it| view.peer(it))
+            Some(&view.entries[i])
+                .filter(|it| !it.is_held())
+                .map(|it| seen_from_here(view.peer(it)))
         };
         (0..n_entries).filter_map(visible)
     }
@@ -348,7 +351,11 @@ impl Discovery {
     /// the public network only if they have responded to this node.
     pub fn gone(&self) -> impl Iterator<Item = Peer> + use<> {
         let now = self.0.host().clock.now();
-        self.view().gone().map(|peer| peer.shown(now)).collect::<Vec<_>>().into_iter()
+        self.view()
+            .gone()
+            .map(|peer| seen_from_here(peer.shown(now)))
+            .collect::<Vec<_>>()
+            .into_iter()
     }
 
     /// Removes a peer from [`Discovery::gone`] and returns whether it was listed. The peer can still

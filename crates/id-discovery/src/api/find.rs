@@ -8,7 +8,10 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::core::{Peer, View};
+use crate::{
+    core::{Peer, View},
+    net::peer_ip::seen_from_here,
+};
 
 /// Time to wait for a healthy peer if only suspected ones match. Origin: by then a suspect has
 /// refuted the suspicion, or was removed under the default failure timeout.
@@ -42,7 +45,7 @@ pub(super) async fn find(
 /// Returns the unsuspected match that was heard last. A restarted service thus wins over its
 /// predecessor even before the crash is noticed.
 fn best(view: &View, predicate: impl Fn(&Peer) -> bool) -> Option<Peer> {
-    let peers = view.visible().map(|entry| (view.peer(entry), entry.heard));
+    let peers = view.visible().map(|entry| (seen_from_here(view.peer(entry)), entry.heard));
     let matches = peers.filter(|(peer, _)| predicate(peer));
     let best = matches.max_by_key(|(peer, heard)| (peer.state() != PeerState::Suspected, *heard));
     best.map(|(peer, _)| peer)

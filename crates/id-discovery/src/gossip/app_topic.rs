@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     core::{Counts, Peer, View, backoff::Backoff},
-    net::{Context, Routes},
+    net::{Context, Routes, peer_ip::seen_from_here},
 };
 
 /// Maximum length of a message in an application topic, in bytes.
@@ -325,7 +325,7 @@ impl JoinSelector {
             return Vec::new();
         }
         let view = self.view.borrow().clone();
-        let peers = view.visible().map(|it| it.peer());
+        let peers = view.visible().map(|it| seen_from_here(it.peer()));
         let members: Vec<_> =
             peers.filter(|peer| (self.is_member.0)(peer)).map(|it| it.id).collect();
         let has_new_members = members.len() > std::mem::replace(&mut self.n_members, members.len());

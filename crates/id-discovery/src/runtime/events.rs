@@ -12,7 +12,10 @@ use tokio::sync::{
     mpsc, oneshot,
 };
 
-use crate::core::{Peer, PeerEvent};
+use crate::{
+    core::{Peer, PeerEvent},
+    net::peer_ip::seen_from_here,
+};
 
 /// Maximum number of events queued per subscriber. Origin: a guess at the joins in one second of a
 /// large network.
@@ -53,7 +56,8 @@ impl PeerEvents {
                 },
             )))
         };
-        Self(Box::pin(stream::once(subscribe).flat_map(stream::iter).flatten().fuse()))
+        let events = stream::once(subscribe).flat_map(stream::iter).flatten();
+        Self(Box::pin(events.map(|event| event.map_peer(seen_from_here)).fuse()))
     }
 
     /// Returns the next event, or `None` once discovery has ended. Cancel safe.

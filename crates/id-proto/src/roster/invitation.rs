@@ -41,7 +41,7 @@ impl RosterInvitation {
 
     /// Parses an invitation and its hosts.
     pub fn parse_with_hosts(s: &str) -> Result<(Self, Vec<HostPort>), ParsePeerError> {
-        ticket::parse_ticket(&peer::pasted(s))
+        ticket::parse_ticket(&ticket::pasted(s))
             .map(|WithHosts(invitation, hosts)| (invitation, hosts))
     }
 }
@@ -114,7 +114,7 @@ impl FromStr for RosterInvitation {
 
     /// Parses an invitation, ignoring the quotes and line breaks that mail, chat and shells add.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        ticket::parse_ticket(&peer::pasted(s))
+        ticket::parse_ticket(&ticket::pasted(s))
     }
 }
 

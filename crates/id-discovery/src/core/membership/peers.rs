@@ -57,7 +57,7 @@ pub(super) use self::{
     wait::REUNION_TIME,
 };
 use super::{Entry, Moment, Now, Outbox, Table, TagState};
-use crate::core::{AccessList, Peer, PeerEvent, failure_detector::FailureTimeout};
+use crate::core::{AccessList, PeerEvent, failure_detector::FailureTimeout};
 
 /// The records of all known peers, and the sources of evidence that concern several of them.
 #[derive(Debug, Default)]
