@@ -31,6 +31,8 @@ use id_proto::{
 use iroh::{Endpoint, endpoint::WeakConnectionHandle};
 use n0_future::time::timeout;
 
+pub use id_proto::hub::Login;
+
 pub(crate) use self::head_start::with_brief_head_start;
 pub(crate) use self::lookup::{name_hubs, with_hubs};
 use self::{
@@ -68,22 +70,6 @@ pub struct Hubs {
     state: Arc<Mutex<HubsShared>>,
     /// Identifies the network whose hubs this handle reads and sets. `None` for the preset itself.
     lease: Option<Arc<Lease>>,
-}
-
-/// The result of an endpoint's last dial of a hub.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Login {
-    /// The first dial, or the first redial after a lost connection, is still in progress.
-    Pending,
-    /// The hub relays for this endpoint.
-    Active,
-    /// The hub does not admit this endpoint's key.
-    Refused,
-    /// No hub has responded at the address.
-    Failed,
-    /// The hub cannot relay for this endpoint, because iroh is not connected to the local
-    /// multiplexer.
-    Detached,
 }
 
 #[derive(Debug, Default)]

@@ -8,12 +8,12 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use id_proto::{
-    Network, hub,
-    iroh_base::{EndpointAddr, RelayUrl, TransportAddr},
-};
+use iroh_base::{EndpointAddr, RelayUrl, TransportAddr};
 
-use crate::Hubs;
+use crate::{
+    Network,
+    hub::{self, Hub},
+};
 
 /// A filter for announced addresses. It allows global addresses, and local ones only in scopes that
 /// were opened.
@@ -111,8 +111,8 @@ impl AddressPolicy {
 
     /// Forbids all relays, for an endpoint that reaches peers through `hubs` instead.
     #[must_use]
-    pub fn through(self, hubs: &Hubs) -> Self {
-        Self { allows_relays: false, has_hub: !hubs.list().is_empty(), ..self }
+    pub fn through(self, hubs: &[Hub]) -> Self {
+        Self { allows_relays: false, has_hub: !hubs.is_empty(), ..self }
     }
 
     /// Returns whether a peer can be dialled without an address, through a hub.

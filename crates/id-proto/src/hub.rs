@@ -30,6 +30,22 @@ pub struct Hub {
     pub addr: SocketAddr,
 }
 
+/// The result of an endpoint's last dial of a hub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Login {
+    /// The first dial, or the first redial after a lost connection, is still in progress.
+    Pending,
+    /// The hub relays for this endpoint.
+    Active,
+    /// The hub does not admit this endpoint's key.
+    Refused,
+    /// No hub has responded at the address.
+    Failed,
+    /// The hub cannot relay for this endpoint, because iroh is not connected to the local
+    /// multiplexer.
+    Detached,
+}
+
 impl Hub {
     /// Returns the path at which the hub `id`, and no other, responds with status 200.
     pub fn path(id: &PublicKey) -> String {

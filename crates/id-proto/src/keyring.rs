@@ -19,6 +19,12 @@ use crate::{
     wire,
 };
 
+/// Maximum number of secrets in a node's history. Origin: it suffices for a weekly rotation over
+/// twenty years.
+pub const MAX_HISTORY: usize = 1024;
+/// Maximum number of operators that a node trusts. Origin: a guess; a network has one or two.
+pub const MAX_TRUSTED: usize = 64;
+
 const DOMAIN: &[u8] = b"id-keyring-v1:";
 const ID_LEN: usize = 32;
 

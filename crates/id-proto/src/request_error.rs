@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use id_proto::{DecodeError, ErrorCode, ErrorResponse, limits::MAX_ERROR_LEN};
+use crate::{DecodeError, ErrorCode, ErrorResponse, limits::MAX_ERROR_LEN};
 
 /// The kind of a failed request, as documented for the `error` field of `id-cli`'s output.
 ///
@@ -47,7 +47,7 @@ pub enum FailKind {
     Busy,
     /// The peer reported an internal error.
     Internal,
-    /// The peer has responded, but its list may lack peers: see [`crate::Target::list`].
+    /// The peer has responded, but its list may lack peers: see id-client's `Target::list`.
     Incomplete,
 }
 

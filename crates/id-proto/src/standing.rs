@@ -3,7 +3,7 @@
 
 use std::{borrow::Cow, fmt};
 
-use id_proto::StatusReport;
+use crate::StatusReport;
 
 /// The keys in a status report's `channels` under which the state, the cause and the advice are
 /// sent.

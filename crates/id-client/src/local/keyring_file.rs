@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, io, path::Path};
 
 use id_proto::{
-    NetworkTag, SecretState, SignedKeyring, iroh_base::PublicKey, limits::MAX_KEYRING_LEN,
+    MAX_HISTORY, MAX_TRUSTED, NetworkTag, SecretState, SignedKeyring, iroh_base::PublicKey,
+    limits::MAX_KEYRING_LEN,
 };
 
 use super::{
@@ -11,13 +12,8 @@ use super::{
     files::{read_bounded, refuse_loose_mode, verify_checksum},
 };
 
-/// Maximum number of secrets in the history. Origin: it suffices for a weekly rotation over twenty
-/// years.
-pub const MAX_HISTORY: usize = 1024;
 /// The file's name.
 pub const KEYRING: &str = "keyring";
-/// Maximum number of trusted operators. Origin: a guess; a network has one or two.
-pub const MAX_TRUSTED: usize = 64;
 /// Length of a history entry: a network tag, and an index into [`STATES`].
 const ENTRY_LEN: usize = 17;
 /// The states of secrets, by their number in the file.

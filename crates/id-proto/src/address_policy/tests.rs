@@ -1,6 +1,6 @@
 //! The address policy, by class of address.
 
-use id_proto::iroh_base::{PublicKey, SecretKey};
+use iroh_base::{PublicKey, SecretKey};
 
 use super::*;
 
