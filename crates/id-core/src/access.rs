@@ -31,7 +31,8 @@ impl AccessList {
     }
 
     /// Returns whether `peer` is refused by name, so that no allow list can admit it.
-    pub(crate) fn denies(&self, peer: &PublicKey) -> bool {
+    #[doc(hidden)]
+    pub fn denies(&self, peer: &PublicKey) -> bool {
         self.deny.contains(peer) && !self.own.contains(peer)
     }
 
@@ -43,27 +44,30 @@ impl AccessList {
 
     /// Returns whether `peer` holds the operator key from the data directory, which permits
     /// everything.
-    pub(crate) fn is_owner(&self, peer: &PublicKey) -> bool {
+    #[doc(hidden)]
+    pub fn is_owner(&self, peer: &PublicKey) -> bool {
         self.own.contains(peer) && self.operators.contains(peer)
     }
 
     /// Returns whether `peer` may upload, rename and delete blobs.
-    pub(crate) fn is_writer(&self, peer: &PublicKey) -> bool {
+    #[doc(hidden)]
+    pub fn is_writer(&self, peer: &PublicKey) -> bool {
         let is_named = self.writers.contains(peer) || self.operators.contains(peer);
         is_named && self.admits(peer)
     }
 
     /// Returns a list that admits every peer that either list admits.
-    pub(crate) fn or(&self, other: &Self) -> Self {
-        let admitted = |list: &Self| -> BTreeSet<PublicKey> {
+    #[doc(hidden)]
+    pub fn or(&self, other: &Self) -> Self {
+        let allowed_ids = |list: &Self| -> BTreeSet<PublicKey> {
             let allowed = list.allow.iter().flatten().chain(&list.own).copied();
             allowed.filter(|peer| list.admits(peer)).collect()
         };
         let (deny, allow) = match (&self.allow, &other.allow) {
             (None, None) => (&self.deny & &other.deny, None),
-            (None, Some(_)) => (&self.deny - &admitted(other), None),
-            (Some(_), None) => (&other.deny - &admitted(self), None),
-            (Some(_), Some(_)) => (BTreeSet::new(), Some(&admitted(self) | &admitted(other))),
+            (None, Some(_)) => (&self.deny - &allowed_ids(other), None),
+            (Some(_), None) => (&other.deny - &allowed_ids(self), None),
+            (Some(_), Some(_)) => (BTreeSet::new(), Some(&allowed_ids(self) | &allowed_ids(other))),
         };
         Self {
             deny,

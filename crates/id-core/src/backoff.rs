@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::core::timings::RECONNECT;
+use crate::timings::RECONNECT;
 
 /// The number of initial attempts, which all get the full timeout. Origin: these attempts take
 /// about a minute.
@@ -16,13 +16,13 @@ pub(crate) const FULL_TIMEOUT_EVERY: u32 = 8;
 /// During a full dial of ten seconds, QUIC sends a dozen full-size packets to each address. Most of
 /// them are unnecessary, because the next attempt also acts as a retransmission. An occasional full
 /// dial still finds a peer whose path or address lookup is slow.
-pub(crate) fn is_brief(n: u32) -> bool {
+pub fn is_brief(n: u32) -> bool {
     n > QUICK_ATTEMPTS && !n.is_multiple_of(FULL_TIMEOUT_EVERY)
 }
 
 /// The retry schedule of an operation. Idle while no retry is needed.
 #[derive(Debug, Default)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     due: Option<Duration>,
     n_attempts: u32,
 }
@@ -34,7 +34,7 @@ impl Backoff {
     }
 
     /// Returns the time of the next attempt, or `None` while idle.
-    pub(crate) fn due(&self) -> Option<Duration> {
+    pub fn due(&self) -> Option<Duration> {
         self.due
     }
 
@@ -44,7 +44,7 @@ impl Backoff {
     }
 
     /// Starts or stops the schedule. A new schedule makes its first attempt after `delay`.
-    pub(crate) fn observe(&mut self, is_needed: bool, now: Duration, delay: Duration) {
+    pub fn observe(&mut self, is_needed: bool, now: Duration, delay: Duration) {
         match (is_needed, self.due) {
             (true, None) => *self = Self { due: Some(now + delay), n_attempts: 0 },
             (false, Some(_)) => self.due = None,
@@ -58,7 +58,7 @@ impl Backoff {
     }
 
     /// Records an attempt. `spread`, in 0..1, desynchronises nodes that lost the same peer.
-    pub(crate) fn attempted(&mut self, now: Duration, spread: f64) {
+    pub fn attempted(&mut self, now: Duration, spread: f64) {
         let wait =
             RECONNECT.first_backoff.saturating_mul(1 << self.n_attempts.saturating_sub(1).min(16));
         self.n_attempts = self.n_attempts.saturating_add(1);
@@ -67,7 +67,7 @@ impl Backoff {
 }
 
 /// Scales `wait` by a factor from 0.5 to 1.5, for `spread` in 0..1.
-pub(crate) fn with_jitter(wait: Duration, spread: f64) -> Duration {
+pub fn with_jitter(wait: Duration, spread: f64) -> Duration {
     wait.mul_f64(0.5 + spread.clamp(0.0, 1.0))
 }
 

@@ -25,13 +25,14 @@ pub trait Named: Copy + 'static {
 }
 
 /// Declares an enum whose variants have stable names.
+#[macro_export]
 macro_rules! named {
     ($(#[$meta:meta])* $vis:vis enum $name:ident { $($(#[$doc:meta])* $variant:ident = $text:literal,)+ }) => {
         $(#[$meta])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         $vis enum $name { $($(#[$doc])* $variant,)+ }
 
-        impl $crate::core::counters::Named for $name {
+        impl $crate::Named for $name {
             const ALL: &'static [Self] = &[$(Self::$variant,)+];
             const NAMES: &'static [&'static str] = &[$($text,)+];
 
@@ -41,7 +42,6 @@ macro_rules! named {
         }
     };
 }
-pub(crate) use named;
 
 /// One counter for each variant of `K`. Clones share their state.
 #[derive(Debug, Clone)]
@@ -54,11 +54,13 @@ impl<K: Named> Default for Counts<K> {
 }
 
 impl<K: Named> Counts<K> {
-    pub(crate) fn count(&self, what: K) {
+    /// Adds one to a counter.
+    pub fn count(&self, what: K) {
         self.0[what.index()].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn get(&self, what: K) -> u64 {
+    /// Returns the value of a counter.
+    pub fn get(&self, what: K) -> u64 {
         self.0[what.index()].load(Ordering::Relaxed)
     }
 

@@ -19,7 +19,8 @@ pub struct Entitlements {
 }
 
 impl Entitlements {
-    pub(crate) fn of(secrets: &Secrets, peers: &impl Peers, now: u64) -> Self {
+    /// Determines the entitlements at the Unix time `now`, in seconds.
+    pub fn of(secrets: &Secrets, peers: &impl Peers, now: u64) -> Self {
         let has_same_time = |peer: PublicKey| {
             peers.sighting(&peer).is_some_and(|it| {
                 it.signed_at.abs_diff(now) <= (it.lifetime + MAX_CLOCK_SKEW).as_secs()

@@ -27,11 +27,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
+pub use self::timeout::FailureTimeout;
 use self::{estimates::Loss, timeout::KEEP_ALIVE};
 pub(crate) use self::{
     estimates::{MAX_DELAY_STEPS, PeakDelay},
     health::LocalHealth,
-    timeout::FailureTimeout,
 };
 
 /// The usual pace of pings.
@@ -62,19 +62,19 @@ struct Pace {
 
 /// The totals of all connections to one neighbour, and the pace that both ends have agreed on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct LinkCounters {
+pub struct LinkCounters {
     /// Packets received.
-    pub(crate) received: u64,
+    pub received: u64,
     /// Acknowledgements received.
-    pub(crate) acks: u64,
+    pub acks: u64,
     /// Packets sent.
-    pub(crate) sent: u64,
+    pub sent: u64,
     /// Sent packets that were found lost.
-    pub(crate) lost: u64,
+    pub lost: u64,
     /// The longest smoothed round trip.
-    pub(crate) rtt: Duration,
+    pub rtt: Duration,
     /// Whether both ends are watched at the full rate on other links.
-    pub(crate) is_slow: bool,
+    pub is_slow: bool,
 }
 
 /// The result of a poll.

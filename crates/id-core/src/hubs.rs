@@ -17,10 +17,9 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use id_client::{AddressPolicy, hub_internals::Login};
 use id_proto::{
-    PeerState,
-    hub::{self, Hub, MAX_HUBS},
+    AddressPolicy, PeerState,
+    hub::{self, Hub, Login, MAX_HUBS},
     iroh_base::PublicKey,
 };
 
@@ -47,7 +46,7 @@ const MAX_CHECKED: usize = 2 * MAX_HUBS;
 
 /// The result of a hub's last check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum HubState {
+pub enum HubState {
     /// No check has ended yet.
     Unchecked,
     /// Its relay responds at this address.
@@ -60,7 +59,8 @@ pub(crate) enum HubState {
 
 /// The way in which a request to a hub's TCP port failed to reach a working relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub enum Fault {
+    /// No server responds on the port.
     PortClosed,
     /// A server responds that is not this hub, such as the same machine with a new key.
     OtherServer,
@@ -70,30 +70,34 @@ pub(crate) enum Fault {
 
 /// A member that announces itself as a hub.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub(crate) id: PublicKey,
-    pub(crate) name: Option<String>,
+pub struct Candidate {
+    /// Its node id.
+    pub id: PublicKey,
+    /// Its announced name.
+    pub name: Option<String>,
     /// Its announced addresses that may be dialled.
-    pub(crate) addrs: Vec<SocketAddr>,
+    pub addrs: Vec<SocketAddr>,
     /// Whether it is suspected, out of reach or gone.
-    pub(crate) is_in_doubt: bool,
+    pub is_in_doubt: bool,
     /// Whether it is an operator, which is trusted to announce only its own addresses.
-    pub(crate) is_operator: bool,
+    pub is_operator: bool,
 }
 
 /// A hub, and what this node knows of it.
 #[derive(Debug, Clone)]
-pub(crate) struct Known {
-    pub(crate) candidate: Candidate,
-    pub(crate) state: HubState,
+pub struct Known {
+    /// What the hub has announced.
+    pub candidate: Candidate,
+    /// The result of its last check.
+    pub state: HubState,
     /// The last address at which the hub was up. The hub need not prove its key there again, so the
     /// address can be checked without UDP.
-    pub(crate) proven: Option<SocketAddr>,
+    pub proven: Option<SocketAddr>,
     /// The address that a host name last gave for this hub's key. The hub has not proved its key
     /// there.
-    pub(crate) named: Option<SocketAddr>,
+    pub named: Option<SocketAddr>,
     /// The state of this node's connection to the proven address, if it has or dials one.
-    pub(crate) login: Option<Login>,
+    pub login: Option<Login>,
     is_checking: bool,
     /// The time of the next check, or `None` if no check is needed.
     due: Option<Duration>,
@@ -114,12 +118,13 @@ struct Pace {
     offset: Duration,
 }
 
+/// The hubs that a node knows, and the schedule of their checks.
 #[derive(Debug, Default)]
-pub(crate) struct HubTable(Vec<Known>);
+pub struct HubTable(Vec<Known>);
 
 impl HubTable {
     /// Starts with the hubs of the last run.
-    pub(crate) fn new(remembered: impl IntoIterator<Item = Hub>) -> Self {
+    pub fn new(remembered: impl IntoIterator<Item = Hub>) -> Self {
         let known = |Hub { id, addr }| Known {
             proven: Some(addr),
             ..Known::new(Candidate {
@@ -133,13 +138,14 @@ impl HubTable {
         Self(remembered.into_iter().take(MAX_HUBS).map(known).collect())
     }
 
-    pub(crate) fn known(&self) -> &[Known] {
+    /// Returns all known hubs.
+    pub fn known(&self) -> &[Known] {
         &self.0
     }
 
     /// Replaces the hubs by `listed`, which is ordered best first. An unlisted hub that has been up
     /// before is kept, and marked as in doubt, while `may_return` is true for it.
-    pub(crate) fn update(
+    pub fn update(
         &mut self,
         listed: Vec<Candidate>,
         may_return: impl Fn(&PublicKey) -> bool,
@@ -166,23 +172,24 @@ impl HubTable {
     }
 
     /// Adapts the checks to a network of `n_peers`. `random` is this node's constant in `0.0..1.0`.
-    pub(crate) fn set_size(&mut self, n_peers: usize, random: f64) {
+    pub fn set_size(&mut self, n_peers: usize, random: f64) {
         let gap = MAX_INTERVAL.min(INTERVAL_PER_PEER * n_peers.saturating_sub(LARGE) as u32);
         let offset = MAX_SPREAD.min(gap / SPREAD_DIVISOR).mul_f64(random);
         self.0.iter_mut().for_each(|it| it.pace = Pace { gap, offset });
     }
 
     /// Checks all hubs soon, because this node's addresses have changed.
-    pub(crate) fn hurry(&mut self, now: Duration) {
+    pub fn hurry(&mut self, now: Duration) {
         self.0.iter_mut().for_each(|it| it.hurry(now));
     }
 
-    pub(crate) fn due(&self) -> Option<Duration> {
+    /// Returns when the next check is due.
+    pub fn due(&self) -> Option<Duration> {
         self.0.iter().filter(|it| !it.is_checking).filter_map(|it| it.due).min()
     }
 
     /// Returns the hubs to check now.
-    pub(crate) fn start_checks(&mut self, now: Duration) -> Vec<Known> {
+    pub fn start_checks(&mut self, now: Duration) -> Vec<Known> {
         let start = |hub: &mut Known| {
             hub.due.take_if(|at| now >= *at)?;
             hub.is_checking = true;
@@ -194,7 +201,7 @@ impl HubTable {
     /// Records that a host name gives the address `addr` for the key `id`. This reveals a hub's new
     /// address long before gossip can, because iroh sends new handshakes along the dead path of an
     /// open connection.
-    pub(crate) fn on_named(&mut self, id: PublicKey, addr: SocketAddr, now: Duration) {
+    pub fn on_named(&mut self, id: PublicKey, addr: SocketAddr, now: Duration) {
         for hub in self.0.iter_mut().filter(|it| it.candidate.id == id) {
             let is_known = hub.proven == Some(addr) || hub.candidate.addrs.contains(&addr);
             if !is_known && hub.named.replace(addr) != Some(addr) {
@@ -204,7 +211,7 @@ impl HubTable {
     }
 
     /// Records the states of this node's connections. Returns whether one is newly active.
-    pub(crate) fn on_logins(&mut self, logins: &[(Hub, Login)], now: Duration) -> bool {
+    pub fn on_logins(&mut self, logins: &[(Hub, Login)], now: Duration) -> bool {
         let mut has_new = false;
         for hub in &mut self.0 {
             let login = logins.iter().find(|it| Some(it.0) == hub.hub()).map(|it| it.1);
@@ -225,12 +232,7 @@ impl HubTable {
 
     /// Records the result of a check. Returns the hub if it is up but this node's connection to it
     /// has failed, so that the caller dials it again now.
-    pub(crate) fn on_checked(
-        &mut self,
-        id: PublicKey,
-        state: HubState,
-        now: Duration,
-    ) -> Option<Hub> {
+    pub fn on_checked(&mut self, id: PublicKey, state: HubState, now: Duration) -> Option<Hub> {
         let known = self.0.iter_mut().find(|it| it.candidate.id == id)?;
         (known.state, known.is_checking, known.earliest_check_at) =
             (state, false, now + known.pace.gap);
@@ -253,13 +255,13 @@ impl HubTable {
     }
 
     /// Returns the hubs that have been up, best first.
-    pub(crate) fn proven(&self) -> Vec<Hub> {
+    pub fn proven(&self) -> Vec<Hub> {
         self.0.iter().filter_map(Known::hub).take(MAX_HUBS).collect()
     }
 
     /// Returns the hubs to use, the working ones first. If none works, the failed ones are all
     /// eligible, because this node itself may be offline.
-    pub(crate) fn usable(&self) -> Vec<Hub> {
+    pub fn usable(&self) -> Vec<Hub> {
         let has_working = self.0.iter().any(Known::relays);
         let works = |it: &&Known| it.relays() || !it.has_failed();
         let (working, failed): (Vec<_>, Vec<_>) = self.0.iter().partition(works);
@@ -299,7 +301,7 @@ impl Known {
     }
 
     /// Returns whether the hub relays for this node, or would if it were in use.
-    pub(crate) fn relays(&self) -> bool {
+    pub fn relays(&self) -> bool {
         match (self.login, self.state) {
             (_, HubState::Faulty(addr, Fault::OtherServer)) if Some(addr) == self.proven => false,
             (Some(login), _) => login == Login::Active,
@@ -310,13 +312,13 @@ impl Known {
     /// Returns a copy for status reports, in which an active login is replaced by `attachment`, the
     /// state of the endpoint's connection to the multiplexer. No hub relays without that
     /// connection.
-    pub(crate) fn with_attachment(&self, attachment: Login) -> Self {
+    pub fn with_attachment(&self, attachment: Login) -> Self {
         let login = self.login.map(|it| if it == Login::Active { attachment } else { it });
         Self { login, ..self.clone() }
     }
 
     /// Returns whether the first check, or the login after it, has yet to end.
-    pub(crate) fn is_pending(&self) -> bool {
+    pub fn is_pending(&self) -> bool {
         self.state == HubState::Unchecked || self.is_up() && self.login == Some(Login::Pending)
     }
 
@@ -325,14 +327,14 @@ impl Known {
     }
 
     /// Returns whether many other members may be checking the hub too.
-    pub(crate) fn is_crowded(&self) -> bool {
+    pub fn is_crowded(&self) -> bool {
         !self.pace.gap.is_zero()
     }
 
     /// Returns whether the hub seems to be switched off: its checks have long had no response, and
     /// the membership has it in doubt too. The membership keeps redialling the hub over UDP, and
     /// the hub's return triggers a new check.
-    pub(crate) fn is_off(&self) -> bool {
+    pub fn is_off(&self) -> bool {
         self.state == HubState::Unreachable
             && self.interval == MAX_BACKOFF
             && self.candidate.is_in_doubt
@@ -348,7 +350,7 @@ impl Known {
 
 /// Returns the hubs in `view`, this node included, in the same order on all nodes: operators by
 /// seniority, and then the other members by id.
-pub(crate) fn listed(
+pub fn listed(
     view: &View,
     roster: Option<&Roster>,
     policy: &AddressPolicy,

@@ -7,14 +7,14 @@ use std::{
     time::Duration,
 };
 
-use id_client::AddressPolicy;
 use id_proto::{
-    IdRange, MembershipProof, NetworkTag, SignedAnnouncement, TagSet, Tags,
+    AddressPolicy, IdRange, MembershipProof, NetworkTag, PeerEvent, SignedAnnouncement, TagSet,
+    Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
 use super::{
-    AccessList, PeerEvent,
+    AccessList,
     failure_detector::FailureTimeout,
     keyring::Restrictions,
     membership::{
@@ -28,17 +28,42 @@ use super::{
 
 /// An input to the core.
 #[derive(Debug)]
-pub(crate) enum Input<'a> {
+pub enum Input<'a> {
     /// A gossip message from a neighbour, which need not be its author.
-    Gossip { message: &'a [u8], from: PublicKey },
+    Gossip {
+        /// The encoded message.
+        message: &'a [u8],
+        /// The neighbour that has delivered it.
+        from: PublicKey,
+    },
     /// An entry of the response to an [`Output::SyncFrom`].
-    Told { item: &'a [u8], by: PublicKey },
+    Told {
+        /// The encoded entry.
+        item: &'a [u8],
+        /// The responder.
+        by: PublicKey,
+    },
     /// A signed announcement that an operator imports.
-    Handed { signed: &'a [u8], by: PublicKey },
+    Handed {
+        /// The encoded announcement.
+        signed: &'a [u8],
+        /// The operator.
+        by: PublicKey,
+    },
     /// An [`Output::SyncFrom`] has ended.
-    Synced { peer: PublicKey, end: SyncEnd },
+    Synced {
+        /// The peer whose table was requested.
+        peer: PublicKey,
+        /// How the sync has ended.
+        end: SyncEnd,
+    },
     /// An [`Output::Probe`] has ended.
-    Probed { peer: PublicKey, answer: ProbeResult },
+    Probed {
+        /// The dialled peer.
+        peer: PublicKey,
+        /// Its response, or the failure.
+        answer: ProbeResult,
+    },
     /// A gossip neighbour has connected.
     NeighbourUp(PublicKey),
     /// A gossip neighbour has disconnected.
@@ -65,13 +90,28 @@ pub(crate) enum Input<'a> {
     /// Sets this node's failure timeout.
     FailureTimeout(FailureTimeout),
     /// A bootstrap source has reported a peer.
-    Found { peer: EndpointAddr, source: Source },
+    Found {
+        /// The peer, with the reported addresses.
+        peer: EndpointAddr,
+        /// The reporting source.
+        source: Source,
+    },
     /// A bootstrap source no longer reports a peer.
-    Gone { peer: PublicKey, source: Source },
+    Gone {
+        /// The peer's id.
+        peer: PublicKey,
+        /// The source that has reported it before.
+        source: Source,
+    },
     /// Replaces the configured bootstrap peers.
     Configured(BTreeMap<PublicKey, EndpointAddr>),
     /// The responder of a sync has the same entries as this node in these ranges.
-    Matching { by: PublicKey, ranges: Vec<IdRange> },
+    Matching {
+        /// The responder.
+        by: PublicKey,
+        /// The ranges of node ids.
+        ranges: Vec<IdRange>,
+    },
     /// Replaces this node's tags.
     Tags(Tags),
     /// A page of the response to the [`Output::RequestTags`] with this id.
@@ -99,11 +139,28 @@ pub(crate) enum Input<'a> {
     /// The endpoint's direct addresses.
     OwnAddrs(BTreeSet<SocketAddr>),
     /// A caller on standby has sent this beacon.
-    Beacon { signed: &'a [u8], by: PublicKey },
+    Beacon {
+        /// The encoded beacon.
+        signed: &'a [u8],
+        /// The caller.
+        by: PublicKey,
+    },
     /// An [`Output::SendBeacon`] has ended.
-    BeaconSent { peer: PublicKey, result: BeaconResult },
+    BeaconSent {
+        /// The beacon's receiver.
+        peer: PublicKey,
+        /// Its response, or the failure.
+        result: BeaconResult,
+    },
     /// A neighbour sees this node at `addr`.
-    Observed { by: PublicKey, addr: SocketAddr, was_dialled: bool },
+    Observed {
+        /// The neighbour.
+        by: PublicKey,
+        /// This node's address.
+        addr: SocketAddr,
+        /// Whether the neighbour opened the connection.
+        was_dialled: bool,
+    },
     /// A neighbour names peers that probably accept connections.
     Referral(Vec<PublicKey>),
     /// This peer has forwarded the node's join request in a large network, and may soon close its
@@ -115,7 +172,7 @@ pub(crate) enum Input<'a> {
 
 /// The priority of a HyParView neighbour request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Priority {
+pub enum Priority {
     /// The request cannot be refused; a full active view drops a neighbour for it.
     High,
     /// The request is refused if the active view is full.
@@ -124,7 +181,7 @@ pub(crate) enum Priority {
 
 /// An action for the driver to perform.
 #[derive(Debug)]
-pub(crate) enum Output {
+pub enum Output {
     /// Dial the peer and request its announcement. Report by [`Input::Probed`] exactly once.
     Probe(EndpointAddr),
     /// Request the peer's table. Report each entry by [`Input::Told`], and the end by
@@ -134,9 +191,19 @@ pub(crate) enum Output {
     /// so a driver never gets it.
     Connect(PublicKey),
     /// A peer was added or updated. Its addresses may be dialled.
-    Learned { entry: Arc<Entry>, is_new: bool },
+    Learned {
+        /// The peer's entry.
+        entry: Arc<Entry>,
+        /// Whether the table lacked the peer.
+        is_new: bool,
+    },
     /// A peer was removed from the table.
-    Forgotten { peer: PublicKey, reason: RemovalReason },
+    Forgotten {
+        /// The peer's id.
+        peer: PublicKey,
+        /// The cause of the removal.
+        reason: RemovalReason,
+    },
     /// The result of an [`Input::Handed`].
     Judged(Verdict),
     /// Persist, before the next output, that sequence numbers up to this one may be in use.
@@ -154,7 +221,12 @@ pub(crate) enum Output {
     /// lazy peer would request the message only a round trip later.
     GraftAll,
     /// Log that a neighbour has fallen silent or recovered.
-    Silence { peer: PublicKey, is_silent: bool },
+    Silence {
+        /// The neighbour.
+        peer: PublicKey,
+        /// `false` if it has recovered.
+        is_silent: bool,
+    },
     /// Log that this node has not run for this long.
     Stalled(Duration),
     /// Deliver the event to applications.
@@ -175,7 +247,8 @@ pub(crate) enum Output {
 
 /// An action for the driver to perform in one topic.
 #[derive(Debug)]
-pub(crate) enum TopicOutput {
+pub enum TopicOutput {
+    /// Broadcast this encoded message.
     Broadcast(Vec<u8>),
     /// Join the topic through this peer.
     Join(PublicKey),

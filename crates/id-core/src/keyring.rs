@@ -3,16 +3,16 @@
 //! Sans-IO. Secrets travel in keyrings. The roster decides which keys may sign a keyring and which
 //! nodes may fetch it. In a network without a roster, the settings and the keyring's own lists do.
 //!
-//! - [`admission`]: how the node itself becomes a member again.
-//! - [`adoption`]: which received keyrings and records are accepted.
-//! - [`sharing`]: which callers are served, and what they may fetch.
-//! - [`revocation`]: what a revoked node is told.
-//! - [`changes`]: the keyrings that an operator's node signs, on request or by itself.
+//! - `admission`: how the node itself becomes a member again.
+//! - `adoption`: which received keyrings and records are accepted.
+//! - `sharing`: which callers are served, and what they may fetch.
+//! - `revocation`: what a revoked node is told.
+//! - `changes`: the keyrings that an operator's node signs, on request or by itself.
 
 mod admission;
 mod adoption;
 mod changes;
-pub(crate) mod history;
+mod history;
 mod revocation;
 mod sharing;
 
@@ -24,10 +24,10 @@ use id_proto::{
     roster::{RosterChange, Summary, Unfinished},
 };
 
-use self::history::SecretHistory;
-pub(crate) use self::{
+pub use self::{
     admission::Admission,
     changes::SigningKeys,
+    history::SecretHistory,
     sharing::{Caller, Restrictions},
 };
 use super::roster::{Currency, JoinRefusal, Roster, RosterRefusal};
@@ -39,15 +39,16 @@ const MAX_MEMBERS: usize = 8000;
 
 /// The networks that a node should be in.
 #[derive(Debug, Clone)]
-pub(crate) struct ActiveNetworks {
+pub struct ActiveNetworks {
     /// The network of the primary secret, which invitations contain.
-    pub(crate) used: Network,
+    pub used: Network,
     /// The networks of the other accepted secrets.
     pub(crate) accepted: Vec<Network>,
 }
 
 impl ActiveNetworks {
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Network> {
+    /// Returns all networks, beginning with that of the primary secret.
+    pub fn all(&self) -> impl Iterator<Item = &Network> {
         std::iter::once(&self.used).chain(&self.accepted)
     }
 
@@ -58,40 +59,54 @@ impl ActiveNetworks {
 
 /// The reason why a change of secrets or a keyring request is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
+    /// The network has no secret to change.
     #[error("this network is public: it has no secret")]
     Public,
+    /// The secret is empty, too long, or the default one.
     #[error("invalid secret: expected 1 to 1,024 bytes that differ from the default secret")]
     InvalidSecret,
+    /// The secret was used and replaced before.
     #[error("that secret was already replaced: choose a new one")]
     Replaced,
+    /// The change needs a second accepted secret.
     #[error("no other secret is accepted: add one first")]
     NothingAccepted,
+    /// The keyring has no room for another secret.
     #[error("too many secrets: remove the old ones first")]
     TooManySecrets,
+    /// The keyring has no room for so many nodes.
     #[error("too many nodes: a keyring lists at most {MAX_MEMBERS}")]
     TooManyNodes,
+    /// An exclusion names something that is not a node id.
     #[error("the exclusion contains an invalid node id")]
     InvalidNodeId,
+    /// An exclusion names this node.
     #[error("a node can't exclude itself")]
     SelfExclusion,
+    /// The caller has not proved that it is a member.
     #[error("this network is private")]
     NotMember,
+    /// The operator key of this node was revoked.
     #[error("this machine's operator key was revoked")]
     Distrusted,
+    /// This node has no operator key.
     #[error("this node has no operator key to sign with")]
     NoKey,
+    /// The change could not be saved.
     #[error("this node cannot save the roster")]
     Unsaved,
+    /// The roster refuses the change.
     #[error(transparent)]
     Roster(#[from] RosterRefusal),
+    /// The roster refuses the joining node.
     #[error(transparent)]
     Join(#[from] JoinRefusal),
 }
 
 impl Refusal {
     /// Returns the code of the error response.
-    pub(crate) fn code(self) -> ErrorCode {
+    pub fn code(self) -> ErrorCode {
         match self {
             Self::NoKey | Self::Unsaved => ErrorCode::Internal,
             Self::Roster(RosterRefusal::NotOperator) => ErrorCode::NotOperator,
@@ -104,7 +119,7 @@ impl Refusal {
 
 /// The secrets of a node's network. A clone shares the roster and the keyrings.
 #[derive(Debug, Clone)]
-pub(crate) struct Secrets {
+pub struct Secrets {
     me: PublicKey,
     configured: ActiveNetworks,
     /// The network used instead of a configured secret that was replaced.
@@ -218,7 +233,8 @@ impl Secrets {
     fn set(&mut self, keyring: SignedKeyring) {
         // Cannot fail: a keyring's secrets have the same bounds as a network's.
         let networks = keyring.networks().unwrap_or_default();
-        let is_unsaved = |tag: &NetworkTag| !self.knows(*tag) || self.unsaved_secrets.contains(tag);
+        let is_unsaved =
+            |tag: &NetworkTag| !self.has_held_secret(*tag) || self.unsaved_secrets.contains(tag);
         self.unsaved_secrets = networks.iter().map(|it| it.0.tag()).filter(is_unsaved).collect();
         (self.networks, self.keyring) = (networks, Some(keyring));
         (self.is_unsaved, self.is_behind, self.is_signer) = (true, false, false);
@@ -232,12 +248,13 @@ impl Secrets {
         self.history.trim(&self.configured);
     }
 
-    pub(crate) fn history(&self) -> &SecretHistory {
+    /// Returns the past and present secrets of the network.
+    pub fn history(&self) -> &SecretHistory {
         &self.history
     }
 
     /// Returns the networks that the node should be in.
-    pub(crate) fn wanted(&self) -> ActiveNetworks {
+    pub fn wanted(&self) -> ActiveNetworks {
         let with = |state| self.networks.iter().filter(move |it| it.1 == state).map(|it| &it.0);
         let used = self.used().clone();
         // Secrets that only the local configuration accepts stay accepted, unless an operator has
@@ -260,7 +277,8 @@ impl Secrets {
         self.admission.take_if(|it| it.topic != used.topic() || !used.is_private());
         // Only operators change the secret of a network with a roster.
         let has_roster = self.roster.is_some();
-        let is_same = has_roster || configured.all().any(|network| self.knows(network.tag()));
+        let is_same =
+            has_roster || configured.all().any(|network| self.has_held_secret(network.tag()));
         // The history may have been lost with the keyring, so a member does not rely on it to tell
         // that the configured secret is outdated.
         let is_member_of = |it: &Network| {
@@ -280,7 +298,7 @@ impl Secrets {
     }
 
     /// Returns whether `tag` belongs to a current or replaced secret.
-    pub(crate) fn knows(&self, tag: NetworkTag) -> bool {
+    pub fn has_held_secret(&self, tag: NetworkTag) -> bool {
         self.history.has(tag) || self.is_in_keyring(tag)
     }
 
@@ -289,7 +307,7 @@ impl Secrets {
     }
 
     /// Returns whether the configured secret was replaced, so that the configuration is stale.
-    pub(crate) fn is_configured_replaced(&self) -> bool {
+    pub fn is_configured_replaced(&self) -> bool {
         let configured = self.configured.used.tag();
         self.history.is_removed(configured) || !self.wanted().has(configured)
     }
@@ -301,7 +319,7 @@ impl Secrets {
     }
 
     /// Returns the keys whose keyrings are accepted.
-    pub(crate) fn operators(&self) -> BTreeSet<PublicKey> {
+    pub fn operators(&self) -> BTreeSet<PublicKey> {
         let candidates = match &self.roster {
             Some(roster) => [roster.operators(), &[roster.origin().signer]].concat(),
             None => self.trusted.iter().copied().collect(),
@@ -358,7 +376,8 @@ impl Secrets {
         }
     }
 
-    pub(crate) fn roster(&self) -> Option<&Roster> {
+    /// Returns the network's roster, if it has one.
+    pub fn roster(&self) -> Option<&Roster> {
         self.roster.as_ref()
     }
 
@@ -380,7 +399,8 @@ impl Secrets {
         (self.lacks_roster, self.is_refused(), self.roster().and_then(Roster::attested_at))
     }
 
-    pub(crate) fn is_private(&self) -> bool {
+    /// Returns whether the network has a secret.
+    pub fn is_private(&self) -> bool {
         self.used().is_private()
     }
 

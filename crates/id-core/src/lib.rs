@@ -1,42 +1,55 @@
-//! Layer 1: the protocol as state machines.
+//! The protocol of `id-discovery` as state machines.
+//!
+//! **This crate is internal.** Any release may change any of its items. Programs use `id-discovery`.
 //!
 //! Nothing here does I/O, reads a clock or uses global randomness. Time and seeds are arguments, so
 //! the runtime and the simulator drive the same code. [`overlay::Core`] is the entry point for the
-//! peers, and [`trust::Trust`] for the roster and the secrets.
+//! peers, [`trust::Trust`] for the roster and the secrets, and [`gossip::mesh::Mesh`] for a topic.
+#![forbid(unsafe_code)]
 
-pub(crate) mod access;
-pub(crate) mod backoff;
-pub(crate) mod counters;
-mod entitlements;
-pub(crate) mod failure_detector;
-pub(crate) mod hubs;
-mod interface;
-pub(crate) mod keyring;
+pub mod gossip;
+pub mod hubs;
+pub mod keyring;
 pub mod membership;
-pub(crate) mod overlay;
-pub(crate) mod rate_limit;
-pub(crate) mod reconcile;
-pub(crate) mod reconnect;
-pub(crate) mod roster;
-pub(crate) mod rotation;
-pub(crate) mod scale;
-pub(crate) mod standing;
-pub(crate) mod timings;
-pub(crate) mod trust;
+pub mod overlay;
+pub mod reconcile;
+pub mod roster;
+pub mod standing;
+#[cfg(any(test, feature = "test-util"))]
+pub mod testing;
+pub mod trust;
 
-pub use id_proto::{Peer, PeerEvent, RegisterError};
+mod access;
+mod backoff;
+mod counters;
+mod entitlements;
+mod failure_detector;
+mod interface;
+mod rate_limit;
+mod reconnect;
+mod rotation;
+mod scale;
+#[cfg(test)]
+mod simulation;
+mod timings;
 
-pub use self::entitlements::Entitlements;
-pub(crate) use self::{
+use id_proto::iroh_base::{EndpointAddr, RelayUrl, TransportAddr};
+
+pub use self::{
     access::AccessList,
-    backoff::with_jitter,
-    counters::Counts,
+    backoff::{Backoff, is_brief, with_jitter},
+    counters::{Counts, Named},
+    entitlements::Entitlements,
+    failure_detector::{FailureTimeout, LinkCounters},
     membership::{Now, View},
     rate_limit::{Bucket, PeerBuckets, Rate, make_room},
+    rotation::{Follow, opens_link},
+    scale::{LARGE, MeshPolicy},
     trust::KeyringHint,
 };
 
-use id_proto::iroh_base::{EndpointAddr, RelayUrl, TransportAddr};
+/// The package version and, if known, the source commit: `0.1.1+05d117e`.
+pub const VERSION: &str = env!("ID_VERSION");
 
 /// Whether a node is a member of its network or only observes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -37,7 +37,7 @@ mod dials;
 mod event;
 mod facade;
 #[cfg(feature = "test-util")]
-pub(crate) mod fuzz;
+pub mod fuzz;
 mod liveness;
 mod neighbours;
 mod outbox;
@@ -51,14 +51,13 @@ mod tags;
 mod tests;
 mod topics;
 mod topology;
-pub(crate) mod view;
+mod view;
 mod wiring;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use id_client::AddressPolicy;
 use id_proto::{
-    NetworkTag,
+    AddressPolicy, NetworkTag,
     iroh_base::{PublicKey, RelayUrl, SecretKey},
 };
 
@@ -82,20 +81,19 @@ use self::{
     },
     tags::TagSets,
     topics::Topic,
-    view::{DialTimes, Knowledge},
+    view::DialTimes,
 };
-pub(crate) use self::{
+pub use self::{
     announce::{OwnFacts, seq::floor_without_record},
     beacons::BeaconResult,
     checkpoint::{Checkpoint, Checkpoints},
     dials::DialReason,
     event::{ProbeResult, SyncEnd, Verdict},
-    neighbours::FEW_NEIGHBOURS,
     outbox::News,
     peers::{PeerIps, SavedPeer, SavedState},
     sync::digests::TableStatus,
     table::ById,
-    tags::{TagRequest, TagState},
+    tags::TagRequest,
     topics::{Links, TopicPlan},
 };
 pub use self::{
@@ -103,9 +101,10 @@ pub use self::{
     event::{Moment, Now, RemovalReason},
     outbox::Stats,
     table::{Entry, Share, refusals::Refusal},
-    view::{Introducer, View, peers::stated},
+    view::{Introducer, Knowledge, View, peers::stated},
 };
-use crate::core::{
+pub(crate) use self::{neighbours::FEW_NEIGHBOURS, tags::TagState};
+use crate::{
     AccessList, Bucket,
     interface::{Input, Output},
     roster::ReservedNames,
@@ -113,7 +112,7 @@ use crate::core::{
 
 /// The membership state machine of one node in one network.
 #[derive(Debug)]
-pub(crate) struct Membership {
+pub struct Membership {
     me: PublicKey,
     config: MembershipConfig,
     /// The access list of the topic that admits the most peers.
@@ -158,7 +157,7 @@ pub(crate) struct Membership {
 impl Membership {
     /// Creates a membership with an empty table. `seq_floor` is the highest sequence number that an
     /// earlier run may have used. The first outputs wait for [`Self::take_outputs`].
-    pub(crate) fn start(
+    pub fn start(
         key: SecretKey,
         config: MembershipConfig,
         facts: OwnFacts,
@@ -240,7 +239,7 @@ impl Membership {
     }
 
     /// Takes the queued outputs. The caller must perform them in order.
-    pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
+    pub fn take_outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.out.outputs)
     }
 
@@ -313,12 +312,12 @@ impl Membership {
     }
 
     /// Returns how [`Membership::view`] would differ from the last view.
-    pub(crate) fn news(&self) -> News {
+    pub fn news(&self) -> News {
         self.out.news()
     }
 
     /// Returns an immutable snapshot. Entries are shared, not copied.
-    pub(crate) fn view(&mut self) -> View {
+    pub fn view(&mut self) -> View {
         let now = self.last_event;
         let introducer = |share: Share| {
             let left = |budget| self.budgets.left(&share.introducer, budget, now);

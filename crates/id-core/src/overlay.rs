@@ -4,16 +4,16 @@
 //! [`Input::Found`], and actions come out as [`Output`]s. The time and the random seed are
 //! arguments.
 //!
-//! - An isolated node joins its [`Candidates`], a few at a time, and dials peers from its table
+//! - An isolated node joins its `Candidates`, a few at a time, and dials peers from its table
 //!   with a [`Backoff`]. After a minute, most of these attempts are [brief](backoff::is_brief).
-//! - A node with few neighbours requests more ([`NeighbourSearch`]). It does not rejoin, because
+//! - A node with few neighbours requests more (`NeighbourSearch`). It does not rejoin, because
 //!   each HyParView join changes the neighbours of up to ten other nodes.
 //! - A peer that the node no longer hears is dialled at all of the node's relays, since the peer's
 //!   last relay may be gone. After a change of its own relay, a node closes silent connections and
 //!   restarts its dials.
 //! - A connected node dials the candidates that it does not hear. One that answers is in another
 //!   partition, and a single link merges the two. The membership redials lost peers itself.
-//! - A node that yields to another node with its key does none of this: it is on [`Standby`].
+//! - A node that yields to another node with its key does none of this: it is on `Standby`.
 
 mod observed;
 mod polls;
@@ -24,9 +24,8 @@ mod tests;
 
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
-use id_client::FailKind;
 use id_proto::{
-    Network, NetworkTag,
+    FailKind, Network, NetworkTag,
     iroh_base::{EndpointAddr, PublicKey},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
@@ -37,11 +36,11 @@ use self::{
     search::NeighbourSearch,
     standby::Standby,
 };
-pub(crate) use super::{
+pub use super::{
     interface::{Input, Output, Priority, TopicOutput},
     reconnect::Source,
 };
-use crate::core::{
+use crate::{
     Bucket, Now, Rate, View,
     backoff::{self, Backoff, QUICK_ATTEMPTS},
     failure_detector::LinkCounters,
@@ -73,7 +72,7 @@ const JOIN_RATE: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
 
 /// The state machine of one node in one network: its membership, its overlay and its topics.
 #[derive(Debug)]
-pub(crate) struct Core {
+pub struct Core {
     membership: Membership,
     switch: Switch,
     rng: StdRng,
@@ -95,7 +94,8 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    pub(crate) fn new(membership: Membership, network: Network, seed: u64, now: Duration) -> Self {
+    /// Creates the state machine. `seed` determines its random choices.
+    pub fn new(membership: Membership, network: Network, seed: u64, now: Duration) -> Self {
         let mut candidates = Candidates::default();
         // The peers that the sponsor has just listed are alive, so one join is enough. Each further
         // join would disturb the overlay.
@@ -121,41 +121,44 @@ impl Core {
         core
     }
 
-    pub(crate) fn membership(&self) -> &Membership {
+    /// Returns the membership, for queries.
+    pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
     /// Returns the name to announce, given the configured one.
-    pub(crate) fn name(&self, configured: Option<&str>) -> Option<String> {
+    pub fn name(&self, configured: Option<&str>) -> Option<String> {
         self.switch.restrictions.name_of(&self.membership.me(), configured)
     }
 
     /// Returns the outer addresses to announce besides the endpoint's own.
-    pub(crate) fn observed_addrs(&self) -> BTreeSet<SocketAddr> {
+    pub fn observed_addrs(&self) -> BTreeSet<SocketAddr> {
         self.observed.select()
     }
 
-    pub(crate) fn policy(&self) -> &MeshPolicy {
+    /// Returns the current rules for the mesh of the topic in use.
+    pub fn policy(&self) -> &MeshPolicy {
         &self.policies[0].1
     }
 
     /// Records the IP addresses at which this hub has reached its peers.
-    pub(crate) fn note_ips(&mut self, ips: PeerIps) {
+    pub fn note_ips(&mut self, ips: PeerIps) {
         self.membership.note_ips(ips);
     }
 
-    pub(crate) fn view(&mut self) -> View {
+    /// Returns a snapshot for readers.
+    pub fn view(&mut self) -> View {
         self.membership.view()
     }
 
     /// Handles one input that concerns no particular topic. The caller must perform the outputs in
     /// order.
-    pub(crate) fn handle(&mut self, input: Input<'_>, now: Now) -> Vec<Output> {
+    pub fn handle(&mut self, input: Input<'_>, now: Now) -> Vec<Output> {
         self.handle_in(self.membership.tag(), input, now)
     }
 
     /// Like [`Self::handle`], for an input from the topic or under the secret with this tag.
-    pub(crate) fn handle_in(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) -> Vec<Output> {
+    pub fn handle_in(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) -> Vec<Output> {
         let input = match input {
             Input::Links(at, links) => match self.membership.collect_links(tag, at, links) {
                 Some((at, links)) => Input::Links(at, links),
@@ -287,7 +290,7 @@ impl Core {
     }
 
     /// Returns when [`Input::Tick`] is due, unless another input comes first.
-    pub(crate) fn next_deadline(&self) -> Duration {
+    pub fn next_deadline(&self) -> Duration {
         let is_in_use = self.membership.is_in_topic();
         let searches = [self.candidates.due(), self.isolated.due(), self.search.due()];
         let searches =
@@ -367,7 +370,7 @@ impl Core {
             return;
         }
         let before = self.observed.select();
-        self.observed.on_report(Report { by, addr, was_dialled, is_trusted });
+        self.observed.record_observed_addr(Report { by, addr, was_dialled, is_trusted });
         if self.observed.select() != before {
             self.outputs.push(Output::ObservedAddrsChanged);
         }

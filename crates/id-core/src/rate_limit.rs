@@ -48,7 +48,7 @@ impl Bucket {
     }
 
     /// Returns the time until a token is available.
-    pub(crate) fn next_in(&self, rate: Rate, now: Duration) -> Duration {
+    pub fn next_in(&self, rate: Rate, now: Duration) -> Duration {
         let may_be_missing = rate.gap * rate.burst.saturating_sub(1);
         self.deficit(now).saturating_sub(may_be_missing)
     }
@@ -69,14 +69,15 @@ impl Bucket {
 
 /// `N` token buckets per peer. Peers whose buckets are full need no entry.
 #[derive(Debug, Clone)]
-pub(crate) struct PeerBuckets<const N: usize> {
+pub struct PeerBuckets<const N: usize> {
     /// Maximum number of entries. The emptiest buckets are kept.
     max: usize,
     of: BTreeMap<PublicKey, [Bucket; N]>,
 }
 
 impl<const N: usize> PeerBuckets<N> {
-    pub(crate) fn new(max: usize) -> Self {
+    /// Creates a map that holds the buckets of up to `max` peers.
+    pub fn new(max: usize) -> Self {
         Self { max, of: BTreeMap::new() }
     }
 
@@ -89,13 +90,7 @@ impl<const N: usize> PeerBuckets<N> {
     ///
     /// If the map overflows, the peer with the fullest buckets is evicted, which refunds the fewest
     /// tokens.
-    pub(crate) fn take(
-        &mut self,
-        peer: PublicKey,
-        number: usize,
-        rate: Rate,
-        now: Duration,
-    ) -> bool {
+    pub fn take(&mut self, peer: PublicKey, number: usize, rate: Rate, now: Duration) -> bool {
         if self.of.len() >= self.max && !self.of.contains_key(&peer) {
             self.expire(now);
         }
@@ -119,8 +114,10 @@ impl<const N: usize> PeerBuckets<N> {
         self.of.retain(|_, buckets| !deficit(buckets, now).is_zero());
     }
 
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
+    /// Returns the number of peers with buckets.
+    #[cfg(any(test, feature = "test-util"))]
+    #[expect(clippy::len_without_is_empty, reason = "only tests count the buckets")]
+    pub fn len(&self) -> usize {
         self.of.len()
     }
 
@@ -139,7 +136,7 @@ fn deficit(buckets: &[Bucket], now: Duration) -> Duration {
 }
 
 /// Makes room for `key` in a map of at most `max` entries by evicting the entry of the lowest rank.
-pub(crate) fn make_room<K: Ord + Copy, V, R: Ord>(
+pub fn make_room<K: Ord + Copy, V, R: Ord>(
     map: &mut BTreeMap<K, V>,
     max: usize,
     key: &K,

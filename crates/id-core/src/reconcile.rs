@@ -20,11 +20,11 @@ const SMALL_TABLE: usize = 16;
 const SMALL_RANGE: u32 = 3;
 /// Maximum number of queries, after which the whole table is requested. Origin: enough for 3,000
 /// differences among 65,536 entries.
-pub(crate) const MAX_QUERIES: u32 = 32;
+pub const MAX_QUERIES: u32 = 32;
 
 /// A request of a sync.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Request {
+pub enum Request {
     /// `Reconcile`.
     Ranges(RangeQuery),
     /// `ListPeers`.
@@ -33,7 +33,7 @@ pub(crate) enum Request {
 
 /// The meaning of an item of a response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Item {
+pub enum Item {
     /// An entry of the server's table.
     Entry,
     /// A summary. Both tables have the same entries in these ranges.
@@ -42,7 +42,7 @@ pub(crate) enum Item {
 
 /// The caller's state in one sync.
 #[derive(Debug)]
-pub(crate) struct Reconciler {
+pub struct Reconciler {
     /// The id and sequence number of each local entry when the sync began, sorted.
     versions: Vec<(PublicKey, u64)>,
     salt: [u8; 16],
@@ -57,7 +57,7 @@ pub(crate) struct Reconciler {
 impl Reconciler {
     /// Starts a sync of a table with these entries, the node's own included. `salt` must be
     /// unpredictable.
-    pub(crate) fn new(versions: impl Iterator<Item = (PublicKey, u64)>, salt: [u8; 16]) -> Self {
+    pub fn new(versions: impl Iterator<Item = (PublicKey, u64)>, salt: [u8; 16]) -> Self {
         let mut versions: Vec<_> = versions.collect();
         versions.sort();
         Self {
@@ -72,7 +72,7 @@ impl Reconciler {
     }
 
     /// Returns the next request, once the previous response has ended. `None` completes the sync.
-    pub(crate) fn next_request(&mut self) -> Option<Request> {
+    pub fn next_request(&mut self) -> Option<Request> {
         let has_ranges = !self.to_compare.is_empty() || !self.to_list.is_empty();
         // A server that owes summaries cannot reconcile.
         if self.needs_table
@@ -91,7 +91,7 @@ impl Reconciler {
     }
 
     /// Interprets the next item of the current response.
-    pub(crate) fn on_item(&mut self, item: &[u8]) -> Item {
+    pub fn on_item(&mut self, item: &[u8]) -> Item {
         let Some(range) = self.awaited.pop_front() else { return Item::Entry };
         let Ok(theirs) = RangeSummary::decode(item) else {
             self.needs_table = true;
@@ -124,7 +124,7 @@ fn take_sorted(ranges: &mut VecDeque<IdRange>, max: usize) -> Vec<IdRange> {
 
 impl View {
     /// Returns the items of the response to `query`, with ages at `now`. They are encoded lazily.
-    pub(crate) fn reconcile<'a>(
+    pub fn reconcile<'a>(
         &'a self,
         query: &'a RangeQuery,
         now: Duration,

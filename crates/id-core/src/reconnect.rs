@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
-use crate::core::{Bucket, Rate, timings::RECONNECT, with_jitter};
+use crate::{Bucket, Rate, timings::RECONNECT, with_jitter};
 
 /// Maximum number of candidates besides the configured ones. Origin: one neighbour is enough, and
 /// 64 dials a minute are no burden even if all candidates are fake.
@@ -29,7 +29,7 @@ const UNTRUSTED_DIAL_RATE: Rate = Rate { burst: 4, gap: Duration::from_secs(6) }
 
 /// The bootstrap source that named a peer, from the most to the least trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Source {
+pub enum Source {
     /// A flag, a ticket or the configuration file.
     Configured,
     /// A configured DNS name.

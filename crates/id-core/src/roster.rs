@@ -1,8 +1,9 @@
 //! The roster: the signed records that say which nodes are members, and under which names.
 //!
 //! Sans-IO. Merging is a set union, and all state is a function of the set, so nodes with the same
-//! records agree regardless of their order of arrival. The [`door`] decides which received records
-//! are added, [`authority`] which of them count, [`state`] derives the members from them, and [`retention`] bounds the set.
+//! records agree regardless of their order of arrival. The `door` decides which received records
+//! are added, `authority` which of them count, `state` derives the members from them, and
+//! `retention` bounds the set.
 
 mod admissions;
 mod append;
@@ -19,6 +20,7 @@ mod retention;
 mod revocation;
 mod shelf;
 mod state;
+mod stored;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,14 +37,13 @@ use id_proto::{
 use self::{admissions::RecentChanges, attestation::Attestation, shelf::Shelf, state::Evaluation};
 pub use self::{
     changes::RosterRefusal,
+    door::Via,
+    join_refusal::JoinRefusal,
     leases::Expiring,
-    names::name_key,
+    names::{name_key, with_id},
     state::{Former, Invite, InviteState, Member, Removal},
 };
-pub(crate) use self::{
-    closure::Currency, door::Via, join_refusal::JoinRefusal, leases::invitation_in, names::with_id,
-    reserved::ReservedNames,
-};
+pub(crate) use self::{closure::Currency, leases::invitation_in, reserved::ReservedNames};
 
 /// The records of a roster by hash.
 type Records = BTreeMap<RecordHash, SignedRecord>;
@@ -81,7 +82,7 @@ pub(crate) struct Origin {
 
 impl Roster {
     /// Starts a roster for `network`, with `founder` as its only member and operator.
-    pub(crate) fn found(
+    pub fn found(
         network: &Network,
         founder: PublicKey,
         signer: &SecretKey,
@@ -155,7 +156,7 @@ impl Roster {
 
     /// Drops expired records, and restores the records that a wrong clock had dropped.
     /// Returns whether there were any.
-    pub(crate) fn expire(&mut self, now: u64) -> bool {
+    pub fn expire(&mut self, now: u64) -> bool {
         !self.0.stable.contains(&now) && self.rebuild(Records::new(), self.0.shelf.clone(), now)
     }
 
@@ -192,7 +193,8 @@ impl Roster {
         &self.0.origin
     }
 
-    pub(crate) fn digest(&self) -> Digest {
+    /// Returns the digest of all records.
+    pub fn digest(&self) -> Digest {
         self.0.digest
     }
 
@@ -207,7 +209,8 @@ impl Roster {
         self.0.shelf.records()
     }
 
-    pub(crate) fn contains(&self, hash: &RecordHash) -> bool {
+    /// Returns whether the roster has the record with this hash.
+    pub fn contains(&self, hash: &RecordHash) -> bool {
         self.0.records.contains_key(hash)
     }
 
@@ -222,7 +225,7 @@ impl Roster {
     }
 
     /// Returns a superset of the records that a node with these digests lacks.
-    pub(crate) fn missing_from(&self, theirs: &BucketDigests) -> Vec<SignedRecord> {
+    pub fn missing_from(&self, theirs: &BucketDigests) -> Vec<SignedRecord> {
         let hashes = self.hashes();
         theirs.differing(&hashes).into_iter().map(|hash| self.0.records[hash].clone()).collect()
     }

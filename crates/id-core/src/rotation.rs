@@ -2,4 +2,5 @@
 
 mod switch;
 
-pub(crate) use self::switch::{Follow, Switch, opens_link};
+pub(crate) use self::switch::Switch;
+pub use self::switch::{Follow, opens_link};

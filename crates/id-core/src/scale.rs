@@ -13,10 +13,10 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Bucket, Rate};
-use crate::core::timings::SURGE;
+use crate::timings::SURGE;
 
 /// A network with more than this many peers is large. Origin: a guess.
-pub(crate) const LARGE: usize = 16;
+pub const LARGE: usize = 16;
 /// The number of neighbours that a node of a large network seeks. Origin: it is one more than
 /// broadcasts need. Most peers have a full active view, so finding a fifth neighbour takes several
 /// connections.
@@ -32,24 +32,26 @@ pub(crate) fn may_vanish_together(is_private: bool, n_peers: usize) -> bool {
 
 /// The settings that the membership passes to a topic's gossip mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct MeshPolicy {
-    pub(crate) is_large: bool,
+pub struct MeshPolicy {
+    /// Whether the rules for large networks apply.
+    pub is_large: bool,
     /// Whether all nodes are entering or leaving the topic. Lost neighbours are not replaced during
     /// that time.
-    pub(crate) is_in_handover: bool,
+    pub is_in_handover: bool,
     /// How long newcomers' announcements may be delayed, so that they can share a packet with other
     /// messages. Zero outside a surge of joins.
-    pub(crate) batch_time: Duration,
+    pub batch_time: Duration,
     /// Whether all peers announce themselves in a new topic, so that the announcements of listed
     /// peers may wait too.
-    pub(crate) is_filling: bool,
+    pub is_filling: bool,
     /// The neighbours that this node's announcement lists as watchers, or whose announcements list
     /// this node. Closing such a link requires a new announcement.
-    pub(crate) pinned: Vec<PublicKey>,
+    pub pinned: Vec<PublicKey>,
 }
 
 impl MeshPolicy {
-    pub(crate) fn is_surging(&self) -> bool {
+    /// Returns whether so many peers join that broadcasts are batched.
+    pub fn is_surging(&self) -> bool {
         !self.batch_time.is_zero()
     }
 

@@ -37,9 +37,8 @@ use std::{
     time::Duration,
 };
 
-use id_client::FailKind;
 use id_proto::{
-    Network as NetworkKeys, NetworkTag,
+    FailKind, Network as NetworkKeys, NetworkTag,
     iroh_base::{PublicKey, SecretKey},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -48,7 +47,7 @@ use self::{
     node::{Node, NodeParams},
     transport::{End, Faults, MAX_PTO},
 };
-use crate::core::membership;
+use crate::membership;
 
 /// A node's index, in order of starting.
 type Id = usize;

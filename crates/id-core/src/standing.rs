@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-pub use id_client::{Standing, StandingState};
 use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
+use id_proto::{Standing, StandingState};
 
 use super::{
     Now, View,
@@ -29,12 +29,15 @@ const REJOIN: &str =
 
 /// The channels through which a node looks for peers.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Channels {
-    pub(crate) gossip: bool,
-    pub(crate) dht_or_dns: bool,
-    pub(crate) mdns: bool,
+pub struct Channels {
+    /// Whether gossip is enabled.
+    pub gossip: bool,
+    /// Whether the node searches the DHT or DNS.
+    pub dht_or_dns: bool,
+    /// Whether the node searches the local network.
+    pub mdns: bool,
     /// `None` if the DHT is disabled.
-    pub(crate) dht: Option<DhtContact>,
+    pub dht: Option<DhtContact>,
 }
 
 /// What the DHT has shown since a node has been without peers.
@@ -54,7 +57,7 @@ pub enum DhtContact {
 
 impl Channels {
     /// Returns whether the node has just started, and its table may still lack most of the network.
-    pub(crate) fn is_searching(self, view: &View, uptime: Duration) -> bool {
+    pub fn is_searching(self, view: &View, uptime: Duration) -> bool {
         let has_bootstrap = view.bootstrap_peers(uptime).unheard > view.elsewhere().len() as u64;
         let has_lead =
             self.dht_or_dns || has_bootstrap || !view.isolated || view.awaited().next().is_some();
@@ -66,15 +69,20 @@ impl Channels {
 /// The inputs from which a node's standing is computed: a view of the whole table, and the node's
 /// own state.
 #[derive(Clone, Copy)]
-pub(crate) struct Listing<'a> {
-    pub(crate) view: &'a View,
-    pub(crate) secrets: Option<&'a Secrets>,
-    pub(crate) channels: Channels,
-    pub(crate) now: Now,
+pub struct Listing<'a> {
+    /// The node's table.
+    pub view: &'a View,
+    /// Its secrets and roster.
+    pub secrets: Option<&'a Secrets>,
+    /// The channels through which it looks for peers.
+    pub channels: Channels,
+    /// The current time.
+    pub now: Now,
 }
 
 impl Listing<'_> {
-    pub(crate) fn standing(self) -> Standing {
+    /// Returns the node's standing.
+    pub fn standing(self) -> Standing {
         let (view, now) = (self.view, self.now.unix.as_secs());
         let roster = self.secrets.and_then(|it| it.revoking_roster().or(it.roster()));
         let on_roster = roster.zip(self.secrets);
@@ -87,7 +95,7 @@ impl Listing<'_> {
     }
 
     /// Returns the standing if it means that the table may be incomplete.
-    pub(crate) fn doubt(self) -> Option<Standing> {
+    pub fn doubt(self) -> Option<Standing> {
         let joining = || self.pending_work().map(|it| StandingState::Joining.because(it));
         // An unlisted node's standing does not show that it is still joining, so check that
         // separately.
@@ -96,10 +104,7 @@ impl Listing<'_> {
 
     /// Like [`Self::doubt`], for an answer that only the peers that `concerns` selects can change.
     /// Once the node has a table, that answer does not depend on the other undecided peers.
-    pub(crate) fn doubt_about(
-        self,
-        concerns: impl Fn(&SignedAnnouncement) -> bool,
-    ) -> Option<Standing> {
+    pub fn doubt_about(self, concerns: impl Fn(&SignedAnnouncement) -> bool) -> Option<Standing> {
         let view = self.view;
         let may_change = || {
             let mut undecided = view.undecided(self.now.mono);
@@ -112,7 +117,7 @@ impl Listing<'_> {
 
     /// Returns whether the node is joining, and knows that it has peers. A new node that is only
     /// searching may well be the first of its network.
-    pub(crate) fn is_filling(self) -> bool {
+    pub fn is_filling(self) -> bool {
         let roster = self.secrets.and_then(Secrets::roster);
         self.doubt().is_some_and(|it| it.is_joining())
             && (!self.view.isolated

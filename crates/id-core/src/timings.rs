@@ -133,9 +133,10 @@ pub(crate) struct HandoverTimings {
     /// requests links there. Origin: a guess; it allows a busy machine to pull the keyring, save it
     /// and dial.
     pub(crate) link: Duration,
-    /// When all nodes enter a topic, the delay between a node's third link and its announcement. A
-    /// node with fewer links may be in a small disconnected group, and waits for up to
-    /// [`SurgeTimings::join`]. Origin: it allows for a pull and a dial within one continent.
+    /// How long a node delays its first announcement in the new topic once it has three neighbours
+    /// there, so that the others have entered too. With fewer neighbours, the announcement might
+    /// reach only a small group, so the node waits for up to [`SurgeTimings::join`]. Origin: it
+    /// allows for a pull and a dial within one continent.
     pub(crate) announce_delay: Duration,
     /// How long a node expects further peers in a topic after the latest one has entered it.
     /// Origin: a guess; it is twice [`Self::link`].

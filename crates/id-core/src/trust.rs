@@ -7,8 +7,8 @@
 //! 1. [`Secrets`] signs or merges it, and completes it, for example with a new secret.
 //! 2. The new state is published to the request handlers.
 //! 3. The node refuses the machines that the change has revoked.
-//! 4. The neighbours are told, so that they pull it ([`links`], [`schedule`]).
-//! 5. The change is saved ([`saves`]).
+//! 4. The neighbours are told, so that they pull it (`links`, `schedule`).
+//! 5. The change is saved (`saves`).
 //! 6. The node switches to the new secret, and the change is confirmed to its author.
 
 mod exchange;
@@ -30,23 +30,23 @@ use std::{
     time::Duration,
 };
 
-use id_client::FailKind;
 use id_proto::{
-    Network, NetworkTag, SignedKeyring,
+    FailKind, Network, NetworkTag, SignedKeyring,
     iroh_base::{EndpointAddr, PublicKey, SecretKey},
     roster::{Summary, SyncResponse},
 };
 
 #[cfg(test)]
-pub(crate) use self::peers::Sighting;
-pub(crate) use self::{
+pub use self::peers::Sighting;
+pub use self::{
     exchange::{Call, Exchange, Outcome},
-    files::{Files, Save, Saved, Write},
-    interface::{Change, Input, KeyringHint, Output, Reply, Setup, Surroundings},
+    files::{Files, KeptKeyring, Save, Saved, Write},
+    interface::{Change, Input, KeyringHint, Output, Reply, SecretSettings, Setup, Surroundings},
+    links::RosterUpdate,
     peers::Peers,
+    rekey::RekeyPlan,
     warnings::Warning,
 };
-pub use self::{files::KeptKeyring, interface::SecretSettings, rekey::RekeyPlan};
 use self::{
     files::{MAX_TRUSTED, Written},
     freshness::REVIEW_INTERVAL,
@@ -74,7 +74,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's roster and secrets, and the schedule by which they spread. `R` identifies the author of
 /// a change, who gets an [`Output::Respond`].
-pub(crate) struct Trust<R> {
+pub struct Trust<R> {
     secrets: Secrets,
     keys: SigningKeys,
     role: Role,
@@ -153,14 +153,14 @@ struct PendingSwitch<R> {
 impl<R> Trust<R> {
     /// Combines the settings with the `files` of the previous run. The machine does nothing until
     /// it gets [`Input::Start`].
-    pub(crate) fn new(setup: Setup, files: Files) -> Self {
+    pub fn new(setup: Setup, files: Files) -> Self {
         let Setup { keys, role, settings, fresh_secret } = setup;
         let (kept, saved_network) = (files.kept.clone(), files.used.as_ref().map(Network::tag));
         let (is_stale, plan) = (files.is_stale, files.rekey.clone());
         let secrets = files.resume(keys.identity.public(), &settings);
         // Operators that were saved for another network are not trusted in this one. The file that
         // lists them is kept, in case the new settings are a mistake.
-        let is_same = kept.network.is_none_or(|network| secrets.knows(network));
+        let is_same = kept.network.is_none_or(|network| secrets.has_held_secret(network));
         let mut trust = Self {
             saved_operators: if is_same { kept.trusted.clone() } else { BTreeSet::new() },
             saves: Saves::new(Written::new(secrets.roster(), kept, is_stale, plan.clone())),
@@ -197,12 +197,13 @@ impl<R> Trust<R> {
     /// # Errors
     ///
     /// Fails if `write` does. The next save then includes the change.
-    pub(crate) fn save_history<E>(
+    pub fn save_history<E>(
         &mut self,
         write: impl FnOnce(&Write) -> Result<(), E>,
     ) -> Result<(), E> {
         let written = &mut self.saves.written;
-        let is_same = written.kept.network.is_none_or(|network| self.secrets.knows(network));
+        let is_same =
+            written.kept.network.is_none_or(|network| self.secrets.has_held_secret(network));
         let is_step = is_same || !self.settings.accepted.is_empty();
         if is_step && *self.secrets.history() != written.kept.history {
             let kept = KeptKeyring::of(&self.secrets, &self.saved_operators);
@@ -212,22 +213,23 @@ impl<R> Trust<R> {
         Ok(())
     }
 
-    pub(crate) fn secrets(&self) -> &Secrets {
+    /// Returns the current secrets and roster.
+    pub fn secrets(&self) -> &Secrets {
         &self.secrets
     }
 
     /// Returns whether the machine accepts another [`Input::Change`].
-    pub(crate) fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         self.saves.has_room()
     }
 
     /// Returns the next output to perform.
-    pub(crate) fn next_output(&mut self) -> Option<Output<R>> {
+    pub fn next_output(&mut self) -> Option<Output<R>> {
         self.outputs.pop_front()
     }
 
     /// Returns when to pass [`Input::Tick`], in monotonic time.
-    pub(crate) fn due(&self, now: Now) -> Option<Duration> {
+    pub fn due(&self, now: Now) -> Option<Duration> {
         let dated = self.secrets.next_due(now.unix).into_iter().chain(self.lease_end).min();
         let dated =
             dated.map(|at| now.mono + at.saturating_sub(now.unix).clamp(MIN_WAIT, MAX_WAIT));
@@ -239,7 +241,7 @@ impl<R> Trust<R> {
     }
 
     /// Handles an input, and then does all work that is due.
-    pub(crate) fn handle(&mut self, input: Input<R>, at: &Surroundings<'_, impl Peers>) {
+    pub fn handle(&mut self, input: Input<R>, at: &Surroundings<'_, impl Peers>) {
         // This has to precede any change of the roster, since the machine may have been suspended.
         if !self.is_stopping && !matches!(input, Input::Start { .. }) {
             self.settle_if_due(at);

@@ -1,4 +1,4 @@
-//! Gossip transport: best-effort broadcast of opaque messages. [`crate::core::overlay`] chooses the
+//! Gossip transport: best-effort broadcast of opaque messages. [`id_core::overlay`] chooses the
 //! peers to join.
 //!
 //! The protocol is iroh-gossip's (HyParView and Plumtree), run by iroh-gossip's own state machine,
@@ -7,33 +7,34 @@
 //! silently stops sending; and it dials any address that a message names. In this module:
 //!
 //! - `swarm` runs a topic and never blocks on a peer,
-//! - `wire` rejects or truncates frames that could not be forwarded,
 //! - `link` disconnects stalled peers,
 //! - `congestion` keeps connections moving under heavy loss,
-//! - `ban_list` bans offenders temporarily and rate-limits statements of unknown authors,
+//! - `ban_list` bans offenders temporarily,
 //! - `peer_addr_cache` applies the address policy to dials,
-//! - `backlog` advertises application messages that a neighbour missed,
-//! - `mesh` retains the neighbours that depend on this node.
+//! - `backlog` advertises application messages that a neighbour missed.
+//!
+//! [`id_core::gossip`] validates the frames, limits rates, and chooses the neighbours to retain.
 
 mod app_topic;
 mod backlog;
-pub(crate) mod ban_list;
+mod ban_list;
 pub(crate) mod congestion;
 #[cfg(feature = "test-util")]
 pub(crate) mod fuzz;
 mod handovers;
 pub(crate) mod link;
 mod links;
-pub(crate) mod mesh;
-mod notice;
 mod peer_addr_cache;
 mod shared_connection;
 mod swarm;
-pub(crate) mod wire;
 
 use std::{collections::VecDeque, time::Duration};
 
 use futures::future::join;
+use id_core::{
+    LinkCounters,
+    gossip::{Notice, wire::FrameRules},
+};
 use id_proto::{iroh_base::PublicKey, limits::MAX_GOSSIP_LEN};
 use iroh::{
     endpoint::Connection,
@@ -47,12 +48,9 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-pub use self::app_topic::{
-    GossipError, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN,
-};
+pub use self::app_topic::{GossipError, GossipReceiver, GossipSender, GossipTopic};
 pub(crate) use self::{
     app_topic::{AppTopics, Audience},
-    notice::Notice,
     shared_connection::Topics,
     swarm::{Listeners, TopicCommand},
 };
@@ -60,12 +58,8 @@ use self::{
     link::End,
     shared_connection::{NetworkTopics, SharedConnection},
     swarm::{Channels, Swarm, TopicKind},
-    wire::FrameRules,
 };
-use crate::{
-    core::failure_detector::LinkCounters,
-    net::{Access, Context, GossipCount},
-};
+use crate::net::{Access, Context, GossipCount};
 
 /// Timeout for flushing queued commands. Origin: a node must exit within 1.5 s even if peers hang;
 /// this, [`SHUTDOWN_TIMEOUT`] and closing the endpoint share that budget.

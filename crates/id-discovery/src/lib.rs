@@ -19,20 +19,19 @@ mod rpc;
 // Layer 2
 mod net;
 mod store;
-// Layer 1
-mod core;
+// Layer 1 is the crate id-core.
 
-#[cfg(test)]
-mod simulation;
 #[cfg(test)]
 mod testing;
 
 pub use id_client::{
     self, Hubs, crypto_provider,
     id_proto::{
-        BootstrapList, HostPort, Network, PeerRef, PeerState, Seed, TagError, Tags, Ticket,
+        BootstrapList, HostPort, Network, Peer, PeerEvent, PeerRef, PeerState, RegisterError, Seed,
+        Standing, StandingState, TagError, Tags, Ticket,
     },
 };
+pub use id_core::{AccessList, Role, gossip::wire::MAX_MESSAGE_LEN, membership::MembershipConfig};
 pub use iroh;
 pub use iroh_gossip::api::Event as GossipEvent;
 
@@ -41,13 +40,7 @@ pub use crate::store::blobs::BlobStore;
 pub use crate::{
     api::{builder::Builder, discovery::Discovery, invitation::Invitation, loss::PEER_LOST},
     bootstrap::DhtBootstrap,
-    core::{
-        Peer, PeerEvent, RegisterError, Role,
-        access::AccessList,
-        membership::MembershipConfig,
-        standing::{Standing, StandingState},
-    },
-    gossip::{GossipError, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN},
+    gossip::{GossipError, GossipReceiver, GossipSender, GossipTopic},
     net::{
         announce::AnnounceAddrs,
         relay_preset::{MAX_RELAYS, ParseRelayError, Relay},
@@ -59,7 +52,7 @@ pub use crate::{
         error::{NoMatch, NobodyMet, NodeError},
         events::PeerEvents,
         gate::{ConnectMemberError, MembersOnly, NOT_A_MEMBER},
-        rotation::{NetworkChanges, SecretSettings, enrolment::EnrolError},
+        node::{NetworkChanges, SecretSettings, enrolment::EnrolError},
     },
     store::data_dir::{DataDir, DataDirError},
 };

@@ -1,20 +1,13 @@
 //! Fixtures for the tests of several modules.
 
-use std::{
-    collections::BTreeSet,
-    time::{SystemTime, UNIX_EPOCH},
-};
-
 use id_client::{AddressPolicy, limited_transport};
-use id_proto::{
-    Network, PeerAnnouncement, SignedAnnouncement,
-    iroh_base::{PublicKey, SecretKey},
-};
+pub(crate) use id_core::testing::{announcement, announcement_with, id, ids};
+use id_core::{Counts, Role};
+use id_proto::{Network, PeerAnnouncement, SignedAnnouncement};
 use iroh::{Endpoint, RelayMode, endpoint::presets};
 use tokio::sync::watch;
 
 use crate::{
-    core::{Counts, Role},
     net::{
         Access, AddressBook, AnnounceAddrs, Clock, Context, Evidence, Routes, Supervisor,
         advertise::Advertised, context::Addresses,
@@ -37,32 +30,6 @@ pub(crate) async fn endpoint() -> Endpoint {
 pub(crate) async fn stock_endpoint() -> Endpoint {
     let builder = Endpoint::builder(presets::Minimal).clear_ip_transports();
     builder.bind_addr("127.0.0.1:0").expect("an address").bind().await.expect("a port is free")
-}
-
-/// Returns a current announcement without addresses.
-pub(crate) fn announcement(key: &SecretKey) -> SignedAnnouncement {
-    announcement_with(key, |_| {})
-}
-
-/// Like [`announcement`], with the changes of `edit`.
-pub(crate) fn announcement_with(
-    key: &SecretKey,
-    edit: impl Fn(&mut PeerAnnouncement),
-) -> SignedAnnouncement {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let mut announcement = PeerAnnouncement {
-        node_id: key.public(),
-        name: None,
-        blob_count: 0,
-        timestamp_secs: now.as_secs(),
-        seq: now.as_millis() as u64,
-        network_tag: Network::public().tag(),
-        interval_secs: 30,
-        addrs: Vec::new(),
-        agent: "test".to_owned(),
-    };
-    edit(&mut announcement);
-    SignedAnnouncement::sign(announcement, key).unwrap()
 }
 
 /// Returns the context of a member of the public network with an empty table.
@@ -97,15 +64,4 @@ pub(crate) fn context(endpoint: Endpoint) -> Context {
         network,
         endpoint,
     }
-}
-
-/// Returns a node id derived from `seed`.
-pub(crate) fn id(seed: u16) -> PublicKey {
-    let mut bytes = [3; 32];
-    bytes[..2].copy_from_slice(&seed.to_le_bytes());
-    SecretKey::from_bytes(&bytes).public()
-}
-
-pub(crate) fn ids(seeds: &[u16]) -> BTreeSet<PublicKey> {
-    seeds.iter().copied().map(id).collect()
 }

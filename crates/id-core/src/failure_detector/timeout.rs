@@ -28,7 +28,7 @@ const STEPS_FOR_ALL: f64 = 17.5;
 /// Two nodes treat each other by the longer of their timeouts, so a peer cannot make this node
 /// send more, or decide sooner, than its own setting allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct FailureTimeout(Duration);
+pub struct FailureTimeout(Duration);
 
 impl Default for FailureTimeout {
     fn default() -> Self {
@@ -38,7 +38,7 @@ impl Default for FailureTimeout {
 
 impl FailureTimeout {
     /// Returns `None` if `timeout` is out of range.
-    pub(crate) fn new(timeout: Duration) -> Option<Self> {
+    pub fn new(timeout: Duration) -> Option<Self> {
         limits::FAILURE_TIMEOUTS.contains(&timeout).then_some(Self(timeout))
     }
 

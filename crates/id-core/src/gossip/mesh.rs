@@ -27,34 +27,34 @@ use std::{collections::BTreeSet, time::Duration};
 use id_proto::iroh_base::PublicKey;
 use iroh_gossip::{
     TopicId,
-    api::Event,
     proto::{
-        self, Command, DeliveryScope, HyparviewConfig, InEvent, OutEvent, PeerData, PlumtreeConfig,
-        Scope,
+        self, Command, DeliveryScope, Event, HyparviewConfig, InEvent, OutEvent, PeerData,
+        PlumtreeConfig, Scope,
     },
 };
+use n0_future::time::Instant;
 use rand::rngs::StdRng;
-use tokio::time::Instant;
 use tracing::warn;
 
-pub(super) use self::neighbours::Neighbours;
-pub(crate) use self::requests::CROSSED_DIAL_WINDOW;
 use self::{
     batch::{Batches, Item},
     grafts::GraftTimeouts,
     redundancy::{Redundancy, TRIAL_TIME},
     refill::Refill,
 };
+pub use self::{neighbours::Neighbours, requests::CROSSED_DIAL_WINDOW};
 use super::{
-    backlog::CACHE_RETENTION,
     notice::Notice,
     wire::{self, InboundFrame, Message},
 };
-use crate::core::{
+use crate::{
     overlay::{ACTIVE_VIEW, Priority},
     scale::MeshPolicy,
 };
 
+/// How long Plumtree caches a message for `Graft` requests. Origin: requests arrive within a
+/// second; iroh-gossip's 30 s would triple the memory that a flood takes.
+pub const CACHE_RETENTION: Duration = Duration::from_secs(10);
 /// Number of neighbours that a node needs. Origin: broadcasts reach all nodes if each has three,
 /// which is two fewer than the size of the active view.
 const MIN_NEIGHBOURS: usize = 3;
@@ -67,22 +67,26 @@ const NOTICE_DELAY: Duration = Duration::from_millis(50);
 /// How long after a ban the mesh guards against the banned peer returning under another key.
 /// Origin: a peer's first ban lasts this long.
 const BAN_ALERT: Duration = Duration::from_secs(60);
+/// Log filters name the library that users know.
+const LOG_TARGET: &str = "id_discovery::gossip::mesh";
 
+/// The configuration of a [`Mesh`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Config {
-    pub(crate) topic: TopicId,
+pub struct Config {
+    /// The id of the topic.
+    pub topic: TopicId,
     /// Whether only holders of a secret can become neighbours.
     pub(crate) is_private: bool,
     /// Maximum number of neighbours that are retained beyond the active view. With zero, evicted
     /// neighbours are disconnected as in plain HyParView.
-    pub(crate) max_retained: usize,
+    pub max_retained: usize,
     /// Whether the broadcasts are `GossipMessage`s rather than application messages.
-    pub(crate) has_statements: bool,
+    pub has_statements: bool,
 }
 
 impl Config {
     /// Returns the configuration for a network's membership topic.
-    pub(crate) fn new(topic: TopicId, is_private: bool) -> Self {
+    pub fn new(topic: TopicId, is_private: bool) -> Self {
         Self {
             topic,
             is_private,
@@ -94,18 +98,26 @@ impl Config {
     }
 }
 
+/// An input to a [`Mesh`].
 #[derive(Debug)]
-pub(crate) enum Input {
+pub enum Input {
+    /// A frame from a peer.
     Frame(PublicKey, InboundFrame),
     /// A frame with a membership broadcast whose author is not in the peer table.
     Newcomer(PublicKey, InboundFrame),
+    /// The rules for the size and state of the network have changed.
     Policy(MeshPolicy),
+    /// Broadcasts a payload.
     Broadcast(Vec<u8>),
     /// Makes all neighbours eager peers of Plumtree, until duplicates prune them again.
     GraftAll,
+    /// Joins the topic through these peers.
     Join(Vec<PublicKey>),
+    /// Pings those of these peers that are neighbours.
     Ping(Vec<PublicKey>),
+    /// Sends a notice to a neighbour.
     Notify(PublicKey, Notice),
+    /// Requests that a peer become a neighbour.
     RequestNeighbour(PublicKey, Priority),
     /// The link to a peer has ended, or couldn't be opened.
     Disconnected(PublicKey),
@@ -119,17 +131,23 @@ pub(crate) enum Input {
     Relayed(Vec<PublicKey>),
     /// A peer was banned.
     PeerBanned,
+    /// The timer of an [`Output::Schedule`] has expired.
     Timer(Timer),
+    /// Leaves the topic.
     Quit,
 }
 
+/// An action for the driver of a [`Mesh`] to perform.
 #[derive(Debug)]
-pub(crate) enum Output {
+pub enum Output {
+    /// Send a frame to a peer, and dial it if necessary.
     Send(PublicKey, Vec<u8>),
     /// Close the link after sending what is queued.
     Close(PublicKey),
+    /// Return the timer as an [`Input::Timer`] after this delay.
     Schedule(Duration, Timer),
-    Event(Event),
+    /// Report a change of the neighbours, or a received broadcast.
+    Event(Event<PublicKey>),
     /// A message claims these addresses for a peer.
     PeerAddrs(PublicKey, PeerData),
     /// A notice for the layers above.
@@ -138,15 +156,21 @@ pub(crate) enum Output {
     LimitReached,
 }
 
+/// A timer of a [`Mesh`].
 #[derive(Debug)]
-pub(crate) enum Timer {
+pub enum Timer {
+    /// A timer of HyParView or Plumtree.
     Protocol(proto::Timer<PublicKey>),
+    /// The pending notices are due.
     Notices,
+    /// The time to prove that a link is redundant has passed.
     TrialEnd,
+    /// A batch of broadcasts is due.
     Batch,
 }
 
-pub(crate) struct Mesh {
+/// The state machine of one node in one topic.
+pub struct Mesh {
     me: PublicKey,
     config: Config,
     state: proto::State<PublicKey, StdRng>,
@@ -173,7 +197,7 @@ pub(crate) struct Mesh {
 
 impl Mesh {
     /// Creates a mesh whose times count from `epoch`. The first [`Input::Join`] subscribes it.
-    pub(crate) fn new(
+    pub fn new(
         me: PublicKey,
         own_addrs: PeerData,
         config: Config,
@@ -206,12 +230,13 @@ impl Mesh {
         }
     }
 
-    pub(crate) fn neighbours(&self) -> &Neighbours {
+    /// Returns the current neighbours.
+    pub fn neighbours(&self) -> &Neighbours {
         &self.neighbours
     }
 
     /// Processes one input. The outputs must be performed in order.
-    pub(crate) fn handle(&mut self, input: Input, now: Duration) -> Vec<Output> {
+    pub fn handle(&mut self, input: Input, now: Duration) -> Vec<Output> {
         self.now = now;
         let sender = match &input {
             Input::Frame(peer, _) | Input::Newcomer(peer, _) => Some(*peer),
@@ -413,7 +438,7 @@ impl Mesh {
         let outs: Vec<_> = self.state.handle(event, self.epoch + self.now, None).collect();
         // The state machine emits the forwarded copies of a new broadcast before the `Received`
         // event. Start the trial first, so that it can withhold those copies.
-        if let Some(OutEvent::EmitEvent(_, proto::Event::Received(it))) = outs.last()
+        if let Some(OutEvent::EmitEvent(_, Event::Received(it))) = outs.last()
             && matches!(it.scope, DeliveryScope::Swarm(_))
         {
             self.start_trial(&it.content, subject);
@@ -421,7 +446,7 @@ impl Mesh {
         let mut evicted = None;
         for out in outs {
             match out {
-                OutEvent::EmitEvent(_, proto::Event::NeighborDown(peer))
+                OutEvent::EmitEvent(_, Event::NeighborDown(peer))
                     if subject != Some(peer) && self.config.max_retained > 0 =>
                 {
                     self.neighbours.retain(&peer);
@@ -447,11 +472,11 @@ impl Mesh {
                     let frame = self.redundancy.filter(&peer, frame);
                     self.outputs.extend(frame.map(|frame| Output::Send(peer, frame)));
                 }
-                None => warn!(%peer, "dropping oversized gossip message"),
+                None => warn!(target: LOG_TARGET, %peer, "dropping oversized gossip message"),
             },
-            OutEvent::EmitEvent(_, proto::Event::NeighborUp(peer)) => self.on_up(peer),
-            OutEvent::EmitEvent(_, proto::Event::NeighborDown(peer)) => self.on_down(peer),
-            OutEvent::EmitEvent(_, event) => self.outputs.push(Output::Event(event.into())),
+            OutEvent::EmitEvent(_, Event::NeighborUp(peer)) => self.on_up(peer),
+            OutEvent::EmitEvent(_, Event::NeighborDown(peer)) => self.on_down(peer),
+            OutEvent::EmitEvent(_, event) => self.outputs.push(Output::Event(event)),
             OutEvent::ScheduleTimer(delay, timer) => {
                 // A refutation may have only a quarter of a second to reach all nodes. A large
                 // network is exempt, because its leaves would make all broadcasts urgent.

@@ -9,7 +9,7 @@ use id_proto::{MembershipProof, iroh_base::PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::wire::PING;
-use crate::core::{
+use crate::{
     membership::TableStatus,
     trust::links::{MAX_RECORDS, RosterUpdate},
 };
@@ -28,7 +28,7 @@ const SHARED_QUEUE_COST: u32 = 100;
 
 /// A message for one neighbour. Append only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Notice {
+pub enum Notice {
     /// How many neighbours the sender has.
     Degree(Degree),
     /// Well-connected neighbours of the sender, which probably accept connections.
@@ -36,9 +36,17 @@ pub(crate) enum Notice {
     /// The sender refuses a request because it is at its neighbour limit.
     Full,
     /// The address at which the sender sees the receiver, and whether the sender dialled it.
-    Observed { addr: SocketAddr, was_dialled: bool },
+    Observed {
+        /// The receiver's address.
+        addr: SocketAddr,
+        /// Whether the sender opened the connection.
+        was_dialled: bool,
+    },
     /// Whether another neighbour watches the sender, so that this link may be pinged less often.
-    Pace { is_slow: bool },
+    Pace {
+        /// Whether fewer pings suffice.
+        is_slow: bool,
+    },
     /// The digest of the sender's table.
     Digest(TableStatus),
     /// The sender has forwarded the receiver's join in a large network, and may soon close this
@@ -53,7 +61,7 @@ pub(crate) enum Notice {
 
 /// The size of a neighbour set, coarse enough to change rarely. Append only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Degree {
+pub enum Degree {
     /// Three or fewer: the node needs each of them.
     Few,
     /// Four or five.
@@ -68,11 +76,13 @@ impl Notice {
         if matches!(self, Self::Roster(_) | Self::Entered(_)) { SHARED_QUEUE_COST } else { 1 }
     }
 
-    pub(crate) fn to_frame(&self) -> Vec<u8> {
+    /// Encodes the notice as a gossip frame.
+    pub fn to_frame(&self) -> Vec<u8> {
         postcard::to_extend(self, PING.to_vec()).expect("writing to a Vec cannot fail")
     }
 
-    pub(super) fn from_frame(frame: &[u8]) -> Option<Self> {
+    /// Decodes a frame. Returns `None` unless it contains a valid notice of a known kind.
+    pub fn from_frame(frame: &[u8]) -> Option<Self> {
         let bytes = frame.strip_prefix(&PING)?;
         let len =
             if bytes.first() == Some(&ROSTER) { bytes.len() } else { bytes.len().min(MAX_LEN) };
@@ -91,8 +101,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::trust::links::UpdateKind;
     use crate::gossip::wire::{FrameRules, MAX_FRAME, Message, decode};
+    use crate::trust::links::UpdateKind;
 
     fn update(kind: UpdateKind, records: Vec<Vec<u8>>) -> Notice {
         let summary =

@@ -14,13 +14,17 @@ use iroh_gossip::{
 use serde::{Deserialize, Serialize};
 
 use super::notice::Notice;
-use crate::core::overlay::Priority;
+use crate::overlay::Priority;
 
 /// Maximum length of a frame, in bytes. Origin: iroh-gossip's `write_frame` rejects longer frames.
-pub(super) const MAX_FRAME: usize = proto::DEFAULT_MAX_MESSAGE_SIZE - 1;
+pub const MAX_FRAME: usize = proto::DEFAULT_MAX_MESSAGE_SIZE - 1;
+/// Maximum length of a message in an application topic, in bytes.
+///
+/// Origin: an iroh-gossip frame holds 4095 bytes, of which up to 40 are overhead.
+pub const MAX_MESSAGE_LEN: usize = 4000;
 /// Maximum length of a peer's encoded addresses; longer ones are dropped. Origin: nine of the
 /// longest addresses and a relay take 440 bytes, and eight such peers fit into a frame.
-pub(super) const MAX_PEER_DATA: usize = 440;
+pub const MAX_PEER_DATA: usize = 440;
 /// Maximum number of peers in a message; the rest are dropped. Origin: iroh-gossip sends at most 8.
 const MAX_NODES: usize = 8;
 /// The hop count at which a message is dropped. Origin: iroh-gossip's counter would overflow.
@@ -30,23 +34,32 @@ const DISCONNECT_PREFIX: [u8; 2] = [0, 5];
 /// A `ShuffleReply` without peers.
 pub(super) const EMPTY_SHUFFLE_REPLY: [u8; 3] = [0, 3, 0];
 
-pub(crate) type Message = proto::Message<PublicKey>;
+/// A message of iroh-gossip's state machine.
+pub type Message = proto::Message<PublicKey>;
 
 /// The parameters for decoding a topic's frames.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FrameRules {
-    pub(crate) topic: TopicId,
+pub struct FrameRules {
+    /// The topic to which the frames belong.
+    pub topic: TopicId,
     /// Maximum length of a payload that is forwarded, in bytes.
-    pub(crate) max_len: usize,
+    pub max_len: usize,
 }
 
 /// A decoded and classified frame.
 #[derive(Debug)]
-pub(crate) enum InboundFrame {
+pub enum InboundFrame {
     /// Any other message for the state machine.
     Message(Box<Message>),
     /// A broadcast, and its claimed author if it looks like a membership statement.
-    Statement { message: Box<Message>, author: Option<[u8; 32]>, is_announcement: bool },
+    Statement {
+        /// The broadcast.
+        message: Box<Message>,
+        /// The claimed author, which is not verified yet.
+        author: Option<[u8; 32]>,
+        /// Whether the statement is an announcement.
+        is_announcement: bool,
+    },
     /// A `ShuffleReply`. A peer also sends one when it refuses a request.
     ShuffleReply(Box<Message>),
     /// A `Join` or a high-priority `Neighbor` request, which HyParView always accepts.
@@ -64,10 +77,10 @@ pub(crate) enum InboundFrame {
 /// The error for a frame that cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed gossip frame")]
-pub(crate) struct Malformed;
+pub struct Malformed;
 
 /// Decodes and classifies a frame. Also returns its cost for rate limiting, in messages.
-pub(crate) fn decode(rules: FrameRules, frame: &[u8]) -> Result<(InboundFrame, u32), Malformed> {
+pub fn decode(rules: FrameRules, frame: &[u8]) -> Result<(InboundFrame, u32), Malformed> {
     let FrameRules { topic, max_len } = rules;
     let (wire, _) = postcard::take_from_bytes::<Wire<'_>>(frame).map_err(|_| Malformed)?;
     let mut cost = wire.cost();
@@ -124,7 +137,7 @@ pub(super) fn write(message: &Message) -> Option<Vec<u8>> {
 
 /// Returns whether `frame` is a Plumtree message, which only neighbours should get. iroh-gossip
 /// remembers every sender of a broadcast, and would redial each of them for every later broadcast.
-pub(crate) fn is_plumtree(frame: &[u8]) -> bool {
+pub fn is_plumtree(frame: &[u8]) -> bool {
     frame.first() == Some(&1)
 }
 
@@ -142,7 +155,7 @@ pub(super) fn is_announcement(content: &[u8]) -> bool {
 }
 
 /// Returns whether a membership statement is a `GossipMessage::Announce` or `Leave`.
-pub(super) fn is_about_author(content: &[u8]) -> bool {
+pub fn is_about_author(content: &[u8]) -> bool {
     matches!(content.first(), Some(0 | 1))
 }
 
@@ -165,10 +178,10 @@ pub(super) const GRAFT: [u8; 4] = [1, 2, 0, 0];
 pub(super) const PRUNE: [u8; 2] = [1, 1];
 
 /// Plumtree's message id: the hash of the payload.
-pub(super) type MessageId = [u8; 32];
+pub type MessageId = [u8; 32];
 
 /// Returns the id of the broadcast in `frame`, unless it has none or is for neighbours only.
-pub(super) fn message_id(frame: &[u8]) -> Option<MessageId> {
+pub fn message_id(frame: &[u8]) -> Option<MessageId> {
     match postcard::from_bytes(frame) {
         Ok(Wire::Gossip(Broadcast::Gossip { id, scope: Scope::Swarm(_), .. })) => Some(id),
         _ => None,
@@ -177,7 +190,7 @@ pub(super) fn message_id(frame: &[u8]) -> Option<MessageId> {
 
 /// Encodes an `IHave`. It claims the maximum hop count, so that Plumtree's optimisation never
 /// prefers this node to a faster sender.
-pub(super) fn ihave(contents: &[MessageId]) -> Option<Vec<u8>> {
+pub fn ihave(contents: &[MessageId]) -> Option<Vec<u8>> {
     let contents = contents.iter().map(|id| (*id, LAST_ROUND)).collect();
     postcard::to_stdvec(&Wire::Gossip(Broadcast::IHave(contents))).ok()
 }
@@ -215,7 +228,7 @@ pub(super) fn is_neighbour_request(frame: &[u8]) -> bool {
 }
 
 /// Returns whether `frame` is a `Disconnect`, which ends its stream.
-pub(super) fn is_last(frame: &[u8]) -> bool {
+pub fn is_last(frame: &[u8]) -> bool {
     frame.starts_with(&DISCONNECT_PREFIX)
 }
 

@@ -1,5 +1,3 @@
-mod histories;
-
 use super::*;
 use crate::testing::id;
 

@@ -7,7 +7,7 @@ use id_proto::{
 };
 
 use super::Secrets;
-use crate::core::roster::{InviteState, Roster, invitation_in};
+use crate::roster::{InviteState, Roster, invitation_in};
 
 /// Maximum number of join records that a node presents to one member. Origin: a node tries its
 /// latest invitation and the one before it.
@@ -16,19 +16,21 @@ const MAX_APPLICATIONS: usize = 2;
 /// The join records with which a node can apply for membership in a roster. They contain no secret:
 /// each voucher is bound to this node's id, so no other node can use it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Admission {
-    pub(crate) roster: RosterId,
-    pub(crate) topic: String,
+pub struct Admission {
+    /// The roster to which the node was invited.
+    pub roster: RosterId,
+    /// The topic of its network.
+    pub topic: String,
     /// A join record for the reusable invitation that the node used last.
-    pub(crate) lease: Option<SignedRecord>,
+    pub lease: Option<SignedRecord>,
     /// A join record for the last invitation that the node was given.
-    pub(crate) offered: Option<SignedRecord>,
+    pub offered: Option<SignedRecord>,
 }
 
 impl Admission {
     /// Returns the admission of `me` to `roster`. It keeps the joins of `earlier` if that is for
     /// the same roster.
-    pub(crate) fn to(roster: &Roster, me: &PublicKey, earlier: Option<Self>) -> Self {
+    pub fn to(roster: &Roster, me: &PublicKey, earlier: Option<Self>) -> Self {
         let (id, topic) = (roster.id(), roster.topic().to_owned());
         let earlier = earlier.filter(|it| it.roster == id).map(|it| it.of(me));
         let mut admission =
@@ -54,7 +56,7 @@ impl Admission {
 
     /// Records the latest invitation. The node requests `name`, unless it has had a lease, whose
     /// name it keeps.
-    pub(crate) fn offer(
+    pub fn offer(
         &mut self,
         invitation: &RosterInvitation,
         identity: &SecretKey,
@@ -87,7 +89,7 @@ impl Admission {
 
     /// Returns the join with which `me` can renew or regain its lease by itself, and the time at
     /// which to sign it.
-    pub(crate) fn renewal(
+    pub fn renewal(
         &self,
         roster: &Roster,
         me: &PublicKey,

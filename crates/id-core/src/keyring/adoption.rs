@@ -15,7 +15,7 @@ use id_proto::{
 };
 
 use super::Secrets;
-use crate::core::roster::{Roster, Via};
+use crate::roster::{Roster, Via};
 
 /// The treatment of a received keyring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,12 +109,13 @@ impl Secrets {
             let descends = |keyring: &SignedKeyring| {
                 let networks = keyring.networks().unwrap_or_default();
                 roster.may_sign(&keyring.operator)
-                    && networks.iter().any(|(it, _)| self.knows(it.tag()))
+                    && networks.iter().any(|(it, _)| self.has_held_secret(it.tag()))
             };
             let was_own = self.admission.as_ref().is_some_and(|it| it.roster == id);
             // A node that has also lost its keyring requires a known secret, since nothing else
             // shows that the sender is not a revoked machine.
-            let is_known = self.knows(origin.network) || was_own && self.keyring.is_some();
+            let is_known =
+                self.has_held_secret(origin.network) || was_own && self.keyring.is_some();
             (was_own || self.trusts(&origin.signer))
                 && origin.topic == self.configured.used.topic()
                 && (is_known || keyring.is_some_and(descends))

@@ -11,7 +11,7 @@ use id_proto::{
 };
 
 use super::{ActiveNetworks, MAX_MEMBERS, PersistedSecrets, Refusal, Secrets};
-use crate::core::{
+use crate::{
     roster::{Currency, JoinRefusal, Roster, RosterRefusal},
     timings::HANDOVER,
 };
@@ -21,11 +21,11 @@ const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
 
 /// The keys in a node's data directory.
 #[derive(Debug, Clone)]
-pub(crate) struct SigningKeys {
+pub struct SigningKeys {
     /// The node's key, which signs roster records.
-    pub(crate) identity: SecretKey,
+    pub identity: SecretKey,
     /// The key that signs keyrings if the network has no roster, or this node is its founder.
-    pub(crate) operator: Option<SecretKey>,
+    pub operator: Option<SecretKey>,
 }
 
 impl Secrets {
@@ -158,7 +158,7 @@ impl Secrets {
     }
 
     /// Founds `network` with a roster, in which this node is the only member and has `name`.
-    pub(crate) fn found(
+    pub fn found(
         network: Network,
         keys: &SigningKeys,
         name: Option<String>,

@@ -3,14 +3,14 @@
 //! A keyring holds only the last few secrets, and none that were changed by configuration alone.
 //! Configuration files and tickets may name a replaced secret for years, and it must stay invalid.
 
-pub(crate) use id_client::local::keyring_file::MAX_HISTORY;
+pub(crate) use id_proto::MAX_HISTORY;
 use id_proto::{Network, NetworkTag, SecretState};
 
 use super::ActiveNetworks;
 
 /// The secrets that a node has known for its network, oldest first.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct SecretHistory(pub(crate) Vec<(NetworkTag, SecretState)>);
+pub struct SecretHistory(pub Vec<(NetworkTag, SecretState)>);
 
 impl SecretHistory {
     /// Returns the index of the secret with this tag, or `None` if the node never had it.

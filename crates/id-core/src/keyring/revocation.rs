@@ -9,16 +9,12 @@ use id_proto::{
 };
 
 use super::Secrets;
-use crate::core::roster::Roster;
+use crate::roster::Roster;
 
 impl Secrets {
     /// Returns the notice for a revoked caller. It repeats the caller's digests, and names no
     /// operator, which marks it as a notice.
-    pub(crate) fn revocation_notice(
-        &self,
-        caller: &PublicKey,
-        theirs: Summary,
-    ) -> Option<SyncResponse> {
+    pub fn revocation_notice(&self, caller: &PublicKey, theirs: Summary) -> Option<SyncResponse> {
         let roster = self.roster.as_ref().filter(|it| theirs.roster == Some(it.id()))?;
         let records = roster.proof_of_revocation(caller)?;
         Some(SyncResponse { summary: theirs, records, ..SyncResponse::default() })

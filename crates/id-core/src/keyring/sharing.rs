@@ -9,18 +9,23 @@ use id_proto::{
 };
 
 use super::{MAX_MEMBERS, Refusal, Secrets};
-use crate::core::{
+use crate::{
     AccessList,
     roster::{ReservedNames, Roster},
 };
 
 /// The sender of a request for records or secrets.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Caller<'a> {
+pub enum Caller<'a> {
     /// The owner of the data directory, who can read the secrets there.
     Owner,
     /// Any other node. `is_known` is whether this node has it among its present or gone peers.
-    Peer { id: &'a PublicKey, is_known: bool },
+    Peer {
+        /// The caller's node id.
+        id: &'a PublicKey,
+        /// Whether the caller is a present or gone peer.
+        is_known: bool,
+    },
 }
 
 /// What a caller may fetch.
@@ -34,7 +39,7 @@ enum Clearance {
 
 /// The limits that revocations and the roster put on a node's networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Restrictions {
+pub struct Restrictions {
     /// The keys that no network serves.
     pub(crate) denied: BTreeSet<PublicKey>,
     /// The networks whose secret a revoked node may hold. That node could connect under a new id,
@@ -51,13 +56,13 @@ pub(crate) struct Restrictions {
 
 impl Restrictions {
     /// Returns the name to announce: the roster's, or else the configured one unless it is taken.
-    pub(crate) fn name_of(&self, me: &PublicKey, configured: Option<&str>) -> Option<String> {
+    pub fn name_of(&self, me: &PublicKey, configured: Option<&str>) -> Option<String> {
         let configured = configured.filter(|it| self.names.permits(me, Some(it)));
         self.own_name.as_deref().or(configured).map(str::to_owned)
     }
 
     /// Returns the configured access lists, narrowed for `network`.
-    pub(crate) fn narrow(&self, configured: &AccessList, network: NetworkTag) -> AccessList {
+    pub fn narrow(&self, configured: &AccessList, network: NetworkTag) -> AccessList {
         let mut list = configured.clone();
         list.deny.extend(&self.denied);
         if self.confined.contains(&network) {
@@ -71,7 +76,7 @@ impl Restrictions {
 impl Secrets {
     /// Returns the limits for a node that is still in the networks `joined`. `now` is the Unix time
     /// in seconds, as everywhere in this module.
-    pub(crate) fn restrictions(&self, joined: &[NetworkTag], now: u64) -> Restrictions {
+    pub fn restrictions(&self, joined: &[NetworkTag], now: u64) -> Restrictions {
         let wanted = self.wanted();
         let is_all_exposed = self.is_behind || self.lacks_exclusion();
         let is_exposed = |tag: &NetworkTag| {
@@ -124,7 +129,7 @@ impl Secrets {
     }
 
     /// Returns whether `key` is a revoked node, or the operator key of a revoked founder.
-    pub(crate) fn is_revoked(&self, key: &PublicKey) -> bool {
+    pub fn is_revoked(&self, key: &PublicKey) -> bool {
         match &self.roster {
             Some(roster) => {
                 let origin = roster.origin();
@@ -144,25 +149,26 @@ impl Secrets {
     }
 
     /// Returns whether one of `proofs` is valid for a current or removed secret.
-    pub(crate) fn is_proven(&self, caller: &PublicKey, proofs: &[MembershipProof]) -> bool {
+    pub fn is_proven(&self, caller: &PublicKey, proofs: &[MembershipProof]) -> bool {
         let wanted = self.wanted();
         wanted.all().chain(self.removed()).any(|network| self.proves(network, caller, proofs))
     }
 
     /// Returns whether a `Sync` request concerns this network, and not another network on the same
     /// endpoint.
-    pub(crate) fn is_subject_of(&self, caller: &PublicKey, request: &SyncRequest) -> bool {
+    pub fn is_subject_of(&self, caller: &PublicKey, request: &SyncRequest) -> bool {
         self.roster.as_ref().is_some_and(|it| request.summary.roster == Some(it.id()))
             || self.is_proven(caller, request.proof.as_slice())
             || self.is_proven(caller, &request.more_proofs)
     }
 
     /// Returns whether `record` is signed for this network's roster.
-    pub(crate) fn is_signed_for_roster(&self, record: &[u8]) -> bool {
+    pub fn is_signed_for_roster(&self, record: &[u8]) -> bool {
         self.roster.as_ref().is_some_and(|it| SignedRecord::decode(it.id(), record).is_ok())
     }
 
-    pub(crate) fn me(&self) -> PublicKey {
+    /// Returns this node's id.
+    pub fn me(&self) -> PublicKey {
         self.me
     }
 
@@ -235,7 +241,7 @@ impl Secrets {
     }
 
     /// Authorizes a `Keyring` request, and returns the keyring if the caller may have it.
-    pub(crate) fn tell(
+    pub fn tell(
         &self,
         caller: Caller<'_>,
         proof: Option<&MembershipProof>,
@@ -267,7 +273,7 @@ impl Secrets {
     }
 
     /// Authorizes a `Sync` request, and returns what the caller lacks and is entitled to.
-    pub(crate) fn respond(
+    pub fn respond(
         &self,
         caller: Caller<'_>,
         request: &SyncRequest,
@@ -293,14 +299,14 @@ impl Secrets {
 
     /// Returns the whole roster and the keyrings for a caller whose join was confirmed, unless it
     /// has been revoked since.
-    pub(crate) fn welcome(&self, id: &PublicKey, now: u64) -> Result<SyncResponse, Refusal> {
+    pub fn welcome(&self, id: &PublicKey, now: u64) -> Result<SyncResponse, Refusal> {
         let (summary, buckets) = (Summary::default(), Some(BucketDigests::default()));
         let request = SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets };
         self.respond(Caller::Peer { id, is_known: false }, &request, now)
     }
 
     /// Returns a response without records and keyrings.
-    pub(crate) fn header(&self) -> SyncResponse {
+    pub fn header(&self) -> SyncResponse {
         SyncResponse {
             summary: self.summary(),
             operators: self.operators(),

@@ -29,7 +29,7 @@ use super::{
     statement::Recall,
     table::duplicate::{Duplicates, Response, SKIPPED},
 };
-use crate::core::{failure_detector::FailureTimeout, timings::SURGE};
+use crate::{failure_detector::FailureTimeout, timings::SURGE};
 
 /// The bounds of the interval factor k: periodic announcements use at most 1/k of the target rate
 /// at which a node receives announcements, which leaves the rest for changes. Origin: in a small
@@ -46,7 +46,7 @@ const FACTOR_GROWS_FROM_PEERS: u64 = 16;
 
 /// The announced properties of a node that may change while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct OwnFacts {
+pub struct OwnFacts {
     /// The node's name. More than [`limits::MAX_NAME_LEN`] bytes cause a panic.
     pub name: Option<String>,
     /// The number of blobs that the node holds.

@@ -10,7 +10,7 @@ use id_proto::{
 };
 
 use super::{Membership, Now, event::Provenance};
-use crate::core::Rate;
+use crate::Rate;
 
 /// The rate at which the beacons of all callers are broadcast. Origin: each of a few duplicates
 /// needs one within the lifetime of an announcement.
@@ -18,7 +18,7 @@ const BEACON_RATE: Rate = Rate { burst: 2, gap: Duration::from_secs(10) };
 
 /// What a peer holds under the id of a node on standby.
 #[derive(Debug)]
-pub(crate) enum BeaconResult {
+pub enum BeaconResult {
     /// It lists this announcement, which has this age.
     Listed(Box<UnverifiedAnnouncement>, Duration),
     /// It no longer lists the id.

@@ -22,18 +22,19 @@ const MAX_PUBLIC_TAGS_LEN: usize = 256 * 1024;
 
 /// The peers that the next run starts with.
 #[derive(Debug)]
-pub(crate) struct Checkpoint {
+pub struct Checkpoint {
     /// The peers to rejoin through, the most reliable first.
-    pub(crate) peers: Vec<SignedAnnouncement>,
+    pub peers: Vec<SignedAnnouncement>,
     /// Each peer with its state and a Unix time: for an absent peer, when it disappeared; for a
     /// present one, until when it is assumed to be present.
-    pub(crate) known: Vec<SavedPeer>,
-    pub(crate) ips: PeerIps,
+    pub known: Vec<SavedPeer>,
+    /// The IP addresses at which this node, as a hub, has reached the peers.
+    pub ips: PeerIps,
 }
 
 impl Checkpoint {
     /// Returns the checkpoint of a run that ends `now`.
-    pub(crate) fn last(members: &Membership, now: Now) -> Self {
+    pub fn last(members: &Membership, now: Now) -> Self {
         Self::new(members, Duration::ZERO, now)
     }
 
@@ -59,7 +60,7 @@ impl Checkpoint {
 
 /// The record of the last checkpoint.
 #[derive(Debug, Default)]
-pub(crate) struct Checkpoints {
+pub struct Checkpoints {
     /// Its fingerprint and its Unix time.
     last: Option<(u64, Duration)>,
     /// The hash keys. They are random, so that a peer cannot craft a change that leaves the
@@ -69,7 +70,7 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     /// Returns a checkpoint to save, if the last one is outdated.
-    pub(crate) fn take_due(&mut self, members: &Membership, now: Now) -> Option<Checkpoint> {
+    pub fn take_due(&mut self, members: &Membership, now: Now) -> Option<Checkpoint> {
         let new = self.fingerprint(members, now.mono);
         if self.last.is_some_and(|(old, at)| old == new && (at..at + VALID_FOR).contains(&now.unix))
         {
@@ -80,7 +81,7 @@ impl Checkpoints {
     }
 
     /// Records that the last checkpoint was not saved.
-    pub(crate) fn on_failed(&mut self) {
+    pub fn on_failed(&mut self) {
         self.last = None;
     }
 

@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeSet, num::NonZeroU64, time::Duration};
 
-use id_client::AddressPolicy;
-use id_proto::{Network, NetworkTag, iroh_base::PublicKey, limits};
+use id_proto::{AddressPolicy, Network, NetworkTag, iroh_base::PublicKey, limits};
 
-use crate::core::AccessList;
+use crate::AccessList;
 
 /// Maximum time between two sweeps for stale peers. Origin: protocol.md; a sweep of 65,536 entries
 /// takes a millisecond.
@@ -86,7 +85,7 @@ impl MembershipConfig {
             configured: BTreeSet::new(),
             access: AccessList::default(),
             sync_gap: Duration::from_secs(1),
-            agent: concat!("id-node/", env!("ID_VERSION")).to_owned(),
+            agent: format!("id-node/{}", crate::VERSION),
         }
     }
 

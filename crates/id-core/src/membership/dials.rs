@@ -16,8 +16,10 @@ pub(super) mod verifier;
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use id_client::FailKind;
-use id_proto::iroh_base::{EndpointAddr, PublicKey};
+use id_proto::{
+    FailKind,
+    iroh_base::{EndpointAddr, PublicKey},
+};
 
 use super::{
     Budget, Entry, Membership, Now, Output, Removal, RetryPriority,
@@ -36,7 +38,7 @@ pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The reason for a dial, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum DialReason {
+pub enum DialReason {
     /// The peer is challenged. A failed dial is ignored, since the challenge has its own deadline.
     Challenged,
     /// The peer has not announced itself for four intervals, and is removed unless it responds.
@@ -294,12 +296,13 @@ impl Membership {
         last.is_some_and(|it| it.end.result() == Err(FailKind::Timeout))
     }
 
-    pub(crate) fn is_dialled_for(&self, peer: &PublicKey, reason: DialReason) -> bool {
+    /// Returns whether a dial of `peer` is in flight for this reason.
+    pub fn is_dialled_for(&self, peer: &PublicKey, reason: DialReason) -> bool {
         self.dials.in_flight.get(peer).is_some_and(|dial| dial.reasons.contains(&reason))
     }
 
     /// Returns the timeout of the dial in flight, if it is shorter than usual.
-    pub(crate) fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
+    pub fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
         let Dial { reasons, is_brief, .. } = self.dials.in_flight.get(peer)?;
         (*is_brief || reasons[0] == DialReason::Challenged)
             .then(|| self.liveness.step_of(peer, &self.table) * 3)

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use id_client::FailKind;
-use id_proto::{Source, Statement, UnverifiedAnnouncement, iroh_base::PublicKey, limits};
+use id_proto::{FailKind, Source, Statement, UnverifiedAnnouncement, iroh_base::PublicKey, limits};
 
 use super::Refusal;
 
 /// The announcement with which a peer answered a dial, or the reason for the failure.
-pub(crate) type ProbeResult = Result<UnverifiedAnnouncement, FailKind>;
+pub type ProbeResult = Result<UnverifiedAnnouncement, FailKind>;
 
 /// The outcome of a sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SyncEnd {
+pub enum SyncEnd {
     /// The whole table arrived.
     Complete,
     /// The table did not arrive, or only in part. A retry may succeed.
@@ -23,7 +22,7 @@ pub(crate) enum SyncEnd {
 
 /// The result of checking an announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// It was accepted, and its author is new to the table.
     New,
     /// It was accepted, and replaces an older one.

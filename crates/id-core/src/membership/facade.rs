@@ -12,7 +12,7 @@ use id_proto::{
 };
 
 use super::{Entry, Membership, Moment, Now, RetryPriority, neighbours::FEW_NEIGHBOURS};
-use crate::core::{
+use crate::{
     AccessList, at_relays,
     interface::{Output, TopicOutput},
     reconcile::Reconciler,
@@ -38,7 +38,7 @@ impl Membership {
     }
 
     /// Returns the number of peers in the table.
-    pub(crate) fn table_size(&self) -> usize {
+    pub fn table_size(&self) -> usize {
         self.table.len()
     }
 
@@ -57,7 +57,7 @@ impl Membership {
 
     /// Returns whether the node is about to join a large network for the first time, with the peers
     /// that its sponsor listed when admitting it.
-    pub(crate) fn is_sponsored(&self) -> bool {
+    pub fn is_sponsored(&self) -> bool {
         self.peers.is_first_run() && self.lost().count() > LARGE
     }
 
@@ -87,7 +87,7 @@ impl Membership {
     }
 
     /// Returns the neighbours in the gossip topic.
-    pub(crate) fn neighbours(&self) -> &BTreeSet<PublicKey> {
+    pub fn neighbours(&self) -> &BTreeSet<PublicKey> {
         self.neighbours.all()
     }
 
@@ -96,8 +96,8 @@ impl Membership {
         self.neighbours.n_heard()
     }
 
-    /// Returns whether the rules for [large networks](crate::core::scale) apply.
-    pub(crate) fn is_large(&self) -> bool {
+    /// Returns whether the rules for [large networks](crate::LARGE) apply.
+    pub fn is_large(&self) -> bool {
         self.table.len() > LARGE || self.announcer.forwarder().is_some() || self.restart.is_some()
     }
 
@@ -141,7 +141,7 @@ impl Membership {
     }
 
     /// Returns whether gossip is on, but no neighbour is responsive.
-    pub(crate) fn is_isolated(&self) -> bool {
+    pub fn is_isolated(&self) -> bool {
         self.config.gossip && !self.neighbours.hears_any()
     }
 
@@ -183,12 +183,12 @@ impl Membership {
 
     /// Returns whether the rest of `by`'s sync response is worth reading. It is not if `by` has
     /// exhausted its budget, or if the sync was abandoned.
-    pub(crate) fn wants_more_of(&self, by: &PublicKey) -> bool {
+    pub fn wants_more_of(&self, by: &PublicKey) -> bool {
         self.syncs.is_wanted(by)
     }
 
     /// Returns the topic and the state with which to perform an [`Output::SyncFrom`].
-    pub(crate) fn reconciler(&self, salt: [u8; 16]) -> (NetworkTag, Reconciler) {
+    pub fn reconciler(&self, salt: [u8; 16]) -> (NetworkTag, Reconciler) {
         let tag = self.syncs.topic().unwrap_or(self.tag());
         let copies = self.topic(tag).into_iter().flat_map(|it| it.copies.values());
         let held = self.table.iter().filter(|it| it.tag() == tag).chain(copies);
@@ -197,7 +197,7 @@ impl Membership {
     }
 
     /// Returns the announced addresses that the address policy allows to dial.
-    pub(crate) fn dialable(&self, announcement: &PeerAnnouncement) -> EndpointAddr {
+    pub fn dialable(&self, announcement: &PeerAnnouncement) -> EndpointAddr {
         self.policy.select(announcement.endpoint_addr())
     }
 
@@ -225,7 +225,7 @@ impl Membership {
     }
 
     /// Begins to redial the peers of an earlier run.
-    pub(crate) fn remember(&mut self, peers: Vec<SignedAnnouncement>, now: Now) {
+    pub fn remember(&mut self, peers: Vec<SignedAnnouncement>, now: Now) {
         for peer in peers {
             let (id, heard) = (peer.node_id, Moment::before(now.mono, peer.lifetime()));
             if id != self.me && self.access.admits(&id) {
@@ -246,7 +246,7 @@ impl Membership {
     }
 
     /// Returns whether the peer is gone and still remembered.
-    pub(crate) fn is_gone(&self, peer: &PublicKey) -> bool {
+    pub fn is_gone(&self, peer: &PublicKey) -> bool {
         self.peers.is_gone(peer)
     }
 

@@ -1,15 +1,14 @@
 //! The fuzzer's entry to a whole membership, among a few peers that send valid, forged and
 //! malformed statements.
 //!
-//! [`Script`] decodes the fuzzer's bytes into steps. After each step, [`World`] checks the
+//! `Script` decodes the fuzzer's bytes into steps. After each step, `World` checks the
 //! invariants that no peer may break.
 
 use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
-use id_client::FailKind;
 use id_proto::{
-    GossipMessage, Leave, Network, NetworkTag, PeerAnnouncement, PeerEntry, SignedAnnouncement,
-    SignedLeave, Source, UnverifiedAnnouncement,
+    FailKind, GossipMessage, Leave, Network, NetworkTag, PeerAnnouncement, PeerEntry,
+    SignedAnnouncement, SignedLeave, Source, UnverifiedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
     limits::MAX_GOSSIP_LEN,
 };
@@ -17,7 +16,7 @@ use id_proto::{
 use super::{
     Membership, MembershipConfig, Now, OwnFacts, Refusal, RemovalReason, SyncEnd, Verdict,
 };
-use crate::core::{
+use crate::{
     AccessList,
     interface::{Input, Output, TopicOutput},
 };

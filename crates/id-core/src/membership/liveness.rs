@@ -30,7 +30,7 @@ use id_proto::iroh_base::PublicKey;
 pub(super) use self::links::RECOVERY_STEPS;
 use self::{challenges::Challenges, suspicions::Suspicions};
 use super::{Budgets, Entry, Neighbours, Table, peers::Records};
-use crate::core::failure_detector::{FailureDetector, FailureTimeout, LocalHealth};
+use crate::failure_detector::{FailureDetector, FailureTimeout, LocalHealth};
 
 /// The failure detection of one node.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ pub(super) struct Situation<'a> {
     pub(super) records: &'a Records,
     pub(super) neighbours: &'a mut Neighbours,
     pub(super) budgets: &'a mut Budgets,
-    /// Whether the rules for [large networks](crate::core::scale) apply.
+    /// Whether the rules for [large networks](crate::scale) apply.
     pub(super) is_large: bool,
     /// Whether another node with the same key is active. Peers would attribute this node's
     /// suspicions to that one.
@@ -139,7 +139,8 @@ impl Liveness {
         self.challenges.since(peer).is_some()
     }
 
-    /// Returns whether a recall of the peer is unanswered.
+    /// Returns whether this node has requested a new announcement from the peer, and still waits
+    /// for it.
     pub(super) fn awaits(&self, peer: &PublicKey) -> bool {
         self.challenges.awaits(peer)
     }

@@ -8,7 +8,7 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 
 use super::Entry;
-use crate::core::failure_detector::FailureTimeout;
+use crate::failure_detector::FailureTimeout;
 
 /// The number of neighbours below which a node has too few: they may all be faulty, or be its last
 /// links before a partition. Origin: a guess; HyParView keeps five.

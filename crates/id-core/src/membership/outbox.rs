@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use id_proto::NetworkTag;
+use id_proto::{NetworkTag, PeerEvent};
 
 use super::{
     Refusal, Removal, RemovalReason, liveness::suspicions::SuspicionCounts,
     table::refusals::Refusals,
 };
-use crate::core::{
-    PeerEvent,
-    interface::{Output, TopicOutput},
-};
+use crate::interface::{Output, TopicOutput};
 
 /// How a view differs from the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum News {
+pub enum News {
     /// It is identical.
     Nothing,
     /// Only counters differ. A peer that sends garbage can cause this at any rate.

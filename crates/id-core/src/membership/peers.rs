@@ -37,14 +37,14 @@ mod witness;
 
 use std::{collections::BTreeSet, ops::Deref, sync::Arc, time::Duration};
 
-use id_proto::{PeerState, SignedLeave, iroh_base::PublicKey};
+use id_proto::{PeerEvent, PeerState, SignedLeave, iroh_base::PublicKey};
 
 #[cfg(test)]
 pub(super) use self::redial::MAX_LOST;
 use self::{
     join::Join, newcomers::Newcomers, recalls::RecallRounds, retention::Retention, rules::Report,
 };
-pub(crate) use self::{
+pub use self::{
     record::GonePeer,
     saved::{SavedPeer, SavedState},
     sites::PeerIps,
@@ -57,7 +57,7 @@ pub(super) use self::{
     wait::REUNION_TIME,
 };
 use super::{Entry, Moment, Now, Outbox, Table, TagState};
-use crate::core::{AccessList, PeerEvent, failure_detector::FailureTimeout};
+use crate::{AccessList, failure_detector::FailureTimeout};
 
 /// The records of all known peers, and the sources of evidence that concern several of them.
 #[derive(Debug, Default)]

@@ -14,7 +14,7 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Membership, Now, announce::jitter, neighbours::FEW_NEIGHBOURS};
-use crate::core::{
+use crate::{
     scale::LARGE,
     timings::{HANDOVER, SURGE},
 };

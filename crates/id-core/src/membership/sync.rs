@@ -26,7 +26,7 @@ use self::{
     fetch::{MAX_WASTED, Sync},
 };
 use super::{Neighbours, SyncEnd, Table, Topic};
-use crate::core::{Bucket, Rate, make_room, scale::Surge};
+use crate::{Bucket, Rate, make_room, scale::Surge};
 
 /// The longest interval between timed syncs. Origin: syncing equal tables at this interval costs
 /// 30 B/s.

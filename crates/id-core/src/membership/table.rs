@@ -32,7 +32,7 @@ use id_proto::{IdRange, iroh_base::PublicKey, limits};
 
 pub use self::entry::Entry;
 pub(super) use self::entry::{DialEnd, Dialled};
-pub(crate) use self::index::ById;
+pub use self::index::ById;
 use self::index::{ByAge, ByTurn};
 use super::{Moment, Refusal};
 

@@ -11,7 +11,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use id_proto::{SignedAnnouncement, TagDigest, TagSet, iroh_base::PublicKey};
 
-pub(crate) use self::fetches::TagRequest;
+pub use self::fetches::TagRequest;
 use self::{
     fetches::{AuthorDial, Missing, TagFetches},
     slots::{Claim, NoSlot, TagSlots},
@@ -297,7 +297,7 @@ impl Membership {
 
 impl View {
     /// Returns the set with `digest`, if this node holds it for `author`.
-    pub(crate) fn tag_set(&self, author: &PublicKey, digest: TagDigest) -> Option<&TagSet> {
+    pub fn tag_set(&self, author: &PublicKey, digest: TagDigest) -> Option<&TagSet> {
         let is_wanted = |set: &&TagSet| set.digest() == digest;
         if *author == self.own.node_id {
             let former = self.knowledge.tags.former.iter();

@@ -15,7 +15,7 @@
 //!   time.
 //! - Digests and syncs cover the announcements of one topic.
 //!
-//! [`crate::core::rotation::Switch`] decides when a topic is entered and left.
+//! [`crate::rotation::Switch`] decides when a topic is entered and left.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,25 +29,27 @@ use super::{
     Entry, Membership, Now, Output, Participation, neighbours::FEW_NEIGHBOURS,
     sync::digests::TableDigest,
 };
-use crate::core::{
+use crate::{
     AccessList,
     failure_detector::LinkCounters,
     timings::{HANDOVER, SURGE},
 };
 
 /// The packet counters of the links to neighbours.
-pub(crate) type Links = Vec<(PublicKey, LinkCounters)>;
+pub type Links = Vec<(PublicKey, LinkCounters)>;
 
 /// The configuration of a topic that the node is in, which both the membership and its driver
 /// apply.
 #[derive(Debug, Clone)]
-pub(crate) struct TopicPlan {
-    pub(crate) network: Network,
-    pub(crate) access: Arc<AccessList>,
+pub struct TopicPlan {
+    /// The network of the topic's secret.
+    pub network: Network,
+    /// The peers that the topic admits.
+    pub access: Arc<AccessList>,
     /// Whether a revoked node may hold the secret, so that `access` admits only members.
-    pub(crate) is_confined: bool,
+    pub is_confined: bool,
     /// Whether the secret was removed, and the node stays only for the peers that lag.
-    pub(crate) is_removed: bool,
+    pub is_removed: bool,
 }
 
 /// Whether a peer is added to the sizes and digests of its topics, or subtracted.
@@ -105,7 +107,7 @@ impl Topic {
 
 impl Membership {
     /// Returns the tag of the secret in use.
-    pub(crate) fn tag(&self) -> NetworkTag {
+    pub fn tag(&self) -> NetworkTag {
         self.topics[0].tag
     }
 
@@ -175,7 +177,7 @@ impl Membership {
     }
 
     /// Returns the secrets with which to dial `peer`, in order.
-    pub(crate) fn topics_to_dial(&self, peer: &PublicKey) -> Vec<NetworkTag> {
+    pub fn topics_to_dial(&self, peer: &PublicKey) -> Vec<NetworkTag> {
         let mut tags = self.topics_of(peer);
         let others = self.topics.iter().filter(|it| !it.is_removed && !tags.contains(&it.tag));
         tags.extend(others.map(|it| it.tag).collect::<Vec<_>>());

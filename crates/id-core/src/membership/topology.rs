@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use id_client::AddressPolicy;
-use id_proto::{NetworkTag, Source, iroh_base::PublicKey};
+use id_proto::{AddressPolicy, NetworkTag, Source, iroh_base::PublicKey};
 
 use super::{Entry, Membership, Now, Output, Removal, RetryPriority};
-use crate::core::{AccessList, roster::ReservedNames, timings::SURGE};
+use crate::{AccessList, roster::ReservedNames, timings::SURGE};
 
 impl Membership {
     pub(super) fn on_neighbour_up(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {

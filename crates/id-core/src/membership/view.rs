@@ -8,10 +8,10 @@ mod topics;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use id_client::AddressPolicy;
 use id_proto::{
-    AuthorBudget, Departed, Explanation, IdRange, IntroducersReport, LastDial, LastRefusal, Lost,
-    NextDial, PeerEntry, SignedAnnouncement, Source, Statement, Word, iroh_base::PublicKey,
+    AddressPolicy, AuthorBudget, Departed, Explanation, IdRange, IntroducersReport, LastDial,
+    LastRefusal, Lost, NextDial, PeerEntry, SignedAnnouncement, Source, Statement, Word,
+    iroh_base::PublicKey,
 };
 
 use self::topics::TopicSnapshot;
@@ -28,7 +28,7 @@ use super::{
     },
     tags::TagSnapshot,
 };
-use crate::core::timings::RECONNECT;
+use crate::timings::RECONNECT;
 
 /// A snapshot of a membership. Readers may hold it for any time without blocking the writer.
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ pub struct View {
     /// The counters since the start.
     pub stats: Stats,
     /// The internal state that explanations need.
-    pub(crate) knowledge: Knowledge,
+    pub knowledge: Knowledge,
 }
 
 /// An introducer's share of the table, and its remaining budgets.
@@ -79,7 +79,7 @@ impl View {
     }
 
     /// Returns the same entries in the order of their ids, without cloning the announcements.
-    pub(crate) fn to_sorted_wire(
+    pub fn to_sorted_wire(
         &self,
         now: Duration,
     ) -> impl Iterator<Item = PeerEntry<&SignedAnnouncement>> + Send {
@@ -93,13 +93,13 @@ impl View {
     }
 
     /// Returns the peers in `range`.
-    pub(crate) fn entries_in(&self, range: IdRange) -> &[Arc<Entry>] {
+    pub fn entries_in(&self, range: IdRange) -> &[Arc<Entry>] {
         range.select(&self.entries, |entry| &entry.announcement.node_id)
     }
 
     /// Encodes the entries in `range`, this node's first. It is lazy and clones nothing, since
     /// there may be tens of thousands.
-    pub(crate) fn encoded_entries(
+    pub fn encoded_entries(
         &self,
         range: IdRange,
         now: Duration,
@@ -108,7 +108,7 @@ impl View {
     }
 
     /// Returns the entries in `range` in wire form, this node's first.
-    pub(crate) fn to_borrowed_wire(
+    pub fn to_borrowed_wire(
         &self,
         range: IdRange,
         now: Duration,
@@ -128,7 +128,7 @@ impl View {
 
     /// Returns whether the peer is in this partition: it is a neighbour, or gossip delivers its
     /// announcements on schedule.
-    pub(crate) fn hears(&self, peer: &PublicKey, now: Duration) -> bool {
+    pub fn hears(&self, peer: &PublicKey, now: Duration) -> bool {
         self.neighbours.binary_search(peer).is_ok()
             || self.entry(peer).is_some_and(|entry| entry.is_relayed(now))
     }
@@ -168,7 +168,7 @@ impl View {
     }
 
     /// Returns the configured peers that answer from another network.
-    pub(crate) fn elsewhere(&self) -> &BTreeSet<PublicKey> {
+    pub fn elsewhere(&self) -> &BTreeSet<PublicKey> {
         self.knowledge.configured.elsewhere()
     }
 
@@ -181,7 +181,7 @@ impl View {
 
 /// The internal state in a view. Its parts are small, or shared with other views.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Knowledge {
+pub struct Knowledge {
     pub(super) is_private: bool,
     /// Empty if the node is in one topic, and so are all its peers.
     pub(super) topics: Vec<TopicSnapshot>,
@@ -219,7 +219,7 @@ const USUAL_INTERVAL_SECS: u32 = 30;
 
 impl View {
     /// Returns the report on introducers, with their budgets at `now`.
-    pub(crate) fn introducers_report(&self, now: Duration) -> IntroducersReport {
+    pub fn introducers_report(&self, now: Duration) -> IntroducersReport {
         let listed = self.introducers.iter().map(|it| self.introducer(it.share, now));
         IntroducersReport {
             table_size: self.entries.len() as u64,

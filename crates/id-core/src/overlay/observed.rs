@@ -39,7 +39,7 @@ impl ObservedAddrs {
         self.own = own;
     }
 
-    pub(crate) fn on_report(&mut self, mut report: Report) {
+    pub(crate) fn record_observed_addr(&mut self, mut report: Report) {
         let is_repeated = |it: &Report| it.by == report.by && it.addr == report.addr;
         report.was_dialled |= self.reports.iter().any(|it| is_repeated(it) && it.was_dialled);
         let ip = report.addr.ip();
@@ -91,7 +91,7 @@ mod tests {
     fn container(reports: impl IntoIterator<Item = Report>) -> ObservedAddrs {
         let mut observed = ObservedAddrs::default();
         observed.set_own(["172.17.0.2:4433".parse().unwrap()].into());
-        reports.into_iter().for_each(|report| observed.on_report(report));
+        reports.into_iter().for_each(|report| observed.record_observed_addr(report));
         observed
     }
 

@@ -22,7 +22,7 @@ use rand::{
 };
 
 use super::{ACTIVE_VIEW, Backoff, Priority};
-use crate::core::{
+use crate::{
     membership::{Entry, Membership},
     scale::ENOUGH_NEIGHBOURS,
     timings::RECONNECT,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Core, Output};
-use crate::core::{Now, membership::BeaconResult, scale::MeshPolicy};
+use crate::{Now, membership::BeaconResult, scale::MeshPolicy};
 
 /// The pause between polls. Origin: the node then takes over within the time that a crash takes to
 /// detect, and stays well below a peer's rate limit for explanations.

@@ -6,7 +6,7 @@ use id_proto::{
 };
 
 use super::*;
-use crate::core::{
+use crate::{
     failure_detector::FailureTimeout,
     membership::{MembershipConfig, OwnFacts},
 };

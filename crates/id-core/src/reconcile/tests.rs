@@ -10,7 +10,7 @@ use id_proto::{
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
-use crate::core::membership::{Entry, Moment, Stats, view::Knowledge};
+use crate::membership::{Entry, Knowledge, Moment, Stats};
 
 const NOW: Duration = Duration::ZERO;
 

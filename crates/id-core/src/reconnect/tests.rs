@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use id_proto::iroh_base::SecretKey;
 
 use super::*;
-use crate::core::timings::RECONNECT;
+use crate::timings::RECONNECT;
 
 const T: Duration = Duration::from_secs(1000);
 const HOUR: Duration = Duration::from_secs(3600);

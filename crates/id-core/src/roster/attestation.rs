@@ -2,7 +2,7 @@
 //!
 //! A node whose clock is wrong cannot tell which leases run. Each node drops a lease within an hour
 //! of its end, so the leases in another member's roster are those that run by that member's clock.
-//! They are neither saved nor sent, and count only in [`Entitlements`](crate::core::Entitlements).
+//! They are neither saved nor sent, and count only in [`Entitlements`](crate::Entitlements).
 
 use std::sync::{Arc, OnceLock};
 

@@ -16,7 +16,7 @@ use super::{Invite, InviteState, JoinRefusal, Roster, invitation_in};
 
 /// How a record has come to this node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Via<'a> {
+pub enum Via<'a> {
     /// This caller has presented it in a `Join` request.
     Join(&'a PublicKey),
     /// It is in the response to a pull from this peer, with the peer's keyring if that is valid.
@@ -57,12 +57,7 @@ impl Roster {
     }
 
     /// Adds the `records` that the door accepts. Returns whether the roster has changed.
-    pub(crate) fn receive(
-        &mut self,
-        mut records: Vec<SignedRecord>,
-        via: Via<'_>,
-        now: u64,
-    ) -> bool {
+    pub fn receive(&mut self, mut records: Vec<SignedRecord>, via: Via<'_>, now: u64) -> bool {
         records.retain(|it| self.judge(it, via, now).is_ok());
         let is_attested =
             matches!(via, Via::Pull(peer, _) if self.0.state.names.is_permanent(peer));

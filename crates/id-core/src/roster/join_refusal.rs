@@ -1,17 +1,24 @@
 //! The reasons why a sponsor refuses a join, and their form on the wire.
 
-use id_client::{AskError, FailKind};
+use id_proto::{AskError, FailKind};
 
 /// The reason why a join is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.wire_text())]
-pub(crate) enum JoinRefusal {
+pub enum JoinRefusal {
+    /// The roster has no such invitation.
     Unknown,
+    /// The invitation was already used.
     Used,
+    /// The invitation has expired.
     Expired,
+    /// An operator has revoked the invitation.
     Revoked,
+    /// The clocks of the node and its sponsor differ too much.
     Clock,
+    /// The roster has no room for another member.
     Full,
+    /// The requested name is reserved for another member.
     NameTaken,
 }
 
@@ -37,7 +44,7 @@ impl JoinRefusal {
     }
 
     /// Returns the refusal in a sponsor's response, unless its error code already identifies it.
-    pub(crate) fn decode(error: &AskError) -> Option<Self> {
+    pub fn decode(error: &AskError) -> Option<Self> {
         let is_it = |it: &Self| error.message.contains(it.wire_text());
         Self::CODELESS.into_iter().find(is_it).filter(|_| error.kind == FailKind::NotMember)
     }

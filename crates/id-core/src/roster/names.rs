@@ -39,7 +39,7 @@ pub(super) fn assign(mut claims: Vec<Claim>) -> Vec<(PublicKey, String)> {
 }
 
 /// Appends the start of `node` to `name`, which is shortened to fit.
-pub(crate) fn with_id(name: &str, node: &PublicKey) -> String {
+pub fn with_id(name: &str, node: &PublicKey) -> String {
     let name = &name[..name.floor_char_boundary(MAX_NAME_LEN - SUFFIX_LEN - 1)];
     let id = u32::from_be_bytes(*node.as_bytes().first_chunk().expect("an id has 32 bytes"));
     format!("{name}-{id:0SUFFIX_LEN$x}")

@@ -64,12 +64,7 @@ impl Roster {
     }
 
     /// Returns this roster with `records`, which are signed for it, if `node` is then revoked.
-    pub(crate) fn revoking(
-        &self,
-        node: &PublicKey,
-        records: Vec<SignedRecord>,
-        now: u64,
-    ) -> Option<Self> {
+    pub fn revoking(&self, node: &PublicKey, records: Vec<SignedRecord>, now: u64) -> Option<Self> {
         let mut roster = self.clone();
         roster.merge(records, now);
         roster.revoked().contains(node).then_some(roster)

@@ -9,14 +9,14 @@
 //! 3. It leaves the topic of a removed secret once no peer needs it, or else at a deadline.
 //!
 //! No step adds or removes a member: the [table and the failure
-//! detector](crate::core::membership) are the same throughout.
+//! detector](crate::membership) are the same throughout.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_proto::{Keyring, MembershipProof, Network, NetworkTag, iroh_base::PublicKey};
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 
-use crate::core::{
+use crate::{
     AccessList, Now,
     backoff::Backoff,
     interface::{Priority, TopicOutput},
@@ -27,18 +27,18 @@ use crate::core::{
 
 /// The secrets whose topics a node has to be in.
 #[derive(Debug, Clone)]
-pub(crate) struct Follow {
+pub struct Follow {
     /// The networks of the secret in use and of the accepted ones.
-    pub(crate) wanted: Vec<Network>,
+    pub wanted: Vec<Network>,
     /// The keyring's version.
-    pub(crate) version: Option<u64>,
+    pub version: Option<u64>,
     /// The secrets that a restart would lose.
-    pub(crate) unsaved: BTreeSet<NetworkTag>,
+    pub unsaved: BTreeSet<NetworkTag>,
     /// Whether this node is the first to have the keyring.
-    pub(crate) is_news: bool,
+    pub is_news: bool,
     /// The peer that has delivered the keyring, from which the node requests a link in each new
     /// topic. `None` for a neighbour that sends proofs of new secrets, since those create the link.
-    pub(crate) source: Option<PublicKey>,
+    pub source: Option<PublicKey>,
 }
 
 #[derive(Debug)]
@@ -270,6 +270,6 @@ impl Joined {
 
 /// Returns whether `me` opens the link to a neighbour that has proved another secret. Otherwise it
 /// responds with its own proof, which the neighbour may have been unable to verify before.
-pub(crate) fn opens_link(me: &PublicKey, neighbour: &PublicKey) -> bool {
+pub fn opens_link(me: &PublicKey, neighbour: &PublicKey) -> bool {
     me < neighbour
 }

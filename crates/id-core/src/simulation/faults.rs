@@ -6,7 +6,7 @@ use id_harness::known_faults::KnownFaults;
 use id_proto::Tags;
 
 use super::{Id, Network, tests::report};
-use crate::core::{failure_detector::FailureTimeout, overlay::Input};
+use crate::{failure_detector::FailureTimeout, overlay::Input};
 
 const MINUTE: Duration = secs(60);
 /// The size of the networks, and the quarter of it that is faulty.

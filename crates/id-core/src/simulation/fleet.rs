@@ -1,4 +1,4 @@
-//! Fleets of machines that run the production [`Trust`](crate::core::trust::Trust), for histories
+//! Fleets of machines that run the production [`Trust`](crate::trust::Trust), for histories
 //! of up to a year. The same seed gives the same history.
 //!
 //! Everything else is modelled, so that a day costs milliseconds:
@@ -40,7 +40,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use self::machine::Machine;
 use super::stand_ins::Disk;
-use crate::core::{
+use crate::{
     keyring::{Refusal, Secrets},
     trust::{Call, Change, Exchange, Input, Reply, Save, Warning},
 };
@@ -167,7 +167,7 @@ enum Event {
     /// A call of this machine arrives at its peer.
     Call(Box<Exchange>, Call),
     /// The result of a call arrives.
-    Result(Box<Exchange>, Result<SyncResponse, id_client::AskError>),
+    Result(Box<Exchange>, Result<SyncResponse, id_proto::AskError>),
     /// A call that waits for its sponsor's response times out.
     Timeout(Ticket),
     /// The machine dials one of its lost peers.
@@ -375,7 +375,7 @@ impl<O: Observer> Fleet<O> {
             self.secrets(sponsor).and_then(|it| it.welcome(&id, self.unix(sponsor)).ok());
         let Some(response) = response else { return false };
         self.deliver(sponsor, at, &response);
-        let files = crate::core::trust::Files::default();
+        let files = crate::trust::Files::default();
         let Some(files) = files.after_joining(id, invitation.roster, response, self.unix(at))
         else {
             return false;

@@ -17,7 +17,7 @@ mod written;
 use std::{ops::Range, time::Duration};
 
 use id_harness::{known_faults::KnownFaults, topology::Topology};
-use id_proto::PeerState;
+use id_proto::{PeerEvent, PeerState};
 
 use self::{
     checker::{Bounds, Broken, Judgement, check_with},
@@ -25,7 +25,6 @@ use self::{
     history::{Fault, History, Layout, Rules, Step},
 };
 use super::tests::report;
-use crate::core::PeerEvent;
 
 /// Checks the documented guarantees.
 fn check(history: &History) -> Judgement {

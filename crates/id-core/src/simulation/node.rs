@@ -7,9 +7,9 @@ use std::{
     time::Duration,
 };
 
-use id_client::FailKind;
 use id_proto::{
-    Network as NetworkKeys, NetworkTag, SignedAnnouncement, Tags, UnverifiedAnnouncement,
+    FailKind, Network as NetworkKeys, NetworkTag, PeerEvent, SignedAnnouncement, Tags,
+    UnverifiedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
 use iroh_gossip::{TopicId, proto::PeerData};
@@ -17,17 +17,15 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{Id, Message, Network, SimEvent, World};
 use crate::{
-    core::{
-        AccessList, KeyringHint, Now, PeerEvent, View,
-        failure_detector::LinkCounters,
-        membership::{Membership, MembershipConfig, OwnFacts, SavedPeer},
-        overlay::{Core, Input},
-    },
+    AccessList, KeyringHint, Now, View,
+    failure_detector::LinkCounters,
     gossip::{
-        ban_list::RateLimiter,
+        RateLimiter,
         mesh::{self, CROSSED_DIAL_WINDOW, Mesh},
         wire::{self, FrameRules, InboundFrame},
     },
+    membership::{Membership, MembershipConfig, OwnFacts, SavedPeer},
+    overlay::{Core, Input},
 };
 
 /// The age at which the swarm closes a link to a non-neighbour.
@@ -106,7 +104,7 @@ impl Topic {
         let mut mesh = mesh::Config::new(id, all.is_private);
         mesh.max_retained = all.max_retained.unwrap_or(mesh.max_retained);
         let mesh =
-            Mesh::new(me, PeerData::new(vec![1; 20]), mesh, rng, tokio::time::Instant::now());
+            Mesh::new(me, PeerData::new(vec![1; 20]), mesh, rng, n0_future::time::Instant::now());
         Self {
             tag: keys.tag(),
             id,

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use id_proto::{Peer, PeerEvent};
+
 use super::{Id, Network, World};
-use crate::core::{Peer, PeerEvent};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);

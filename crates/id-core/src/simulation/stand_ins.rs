@@ -1,17 +1,15 @@
-//! The data directory and the request handlers of a simulated node's [`Trust`](crate::core::trust).
+//! The data directory and the request handlers of a simulated node's [`Trust`](crate::trust).
 
 use std::collections::BTreeSet;
 
-use id_client::{AskError, FailKind};
-use id_proto::{ErrorCode, Network, SyncRequest, iroh_base::PublicKey, roster::SyncResponse};
+use id_proto::{
+    AskError, ErrorCode, FailKind, Network, SyncRequest, iroh_base::PublicKey, roster::SyncResponse,
+};
 
 use crate::{
-    core::{
-        keyring::{Admission, Caller, Refusal, Secrets},
-        roster::Roster,
-        trust::{Files, KeptKeyring, RekeyPlan, Save, Saved, Write},
-    },
-    store::data_dir::roster,
+    keyring::{Admission, Caller, Refusal, Secrets},
+    roster::Roster,
+    trust::{Files, KeptKeyring, RekeyPlan, Save, Saved, Write},
 };
 
 /// A data directory.
@@ -69,7 +67,7 @@ impl Disk {
         Files {
             kept: self.kept.clone(),
             used: self.network.clone(),
-            roster: self.roster.as_ref().and_then(|it| roster::decode(&roster::encode(it), now)),
+            roster: self.roster.as_ref().and_then(|it| Roster::decode(&it.encode(), now)),
             admission: self.admission.clone(),
             is_behind: self.behind.contains(&self.kept.version()),
             is_stale: self.is_stale,

@@ -6,7 +6,7 @@ use id_proto::{IdRange, MetaRequest, ReconcileRequest, iroh_base::PublicKey};
 use rand::RngExt;
 
 use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, SimEvent, World, node::Node};
-use crate::core::{
+use crate::{
     membership::SyncEnd,
     overlay::Input,
     reconcile::{Item, Request},

@@ -5,7 +5,7 @@ use std::time::Duration;
 use id_proto::{Tags, limits::MAX_TAGS_LEN};
 
 use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, SimEvent, World, node::Node};
-use crate::core::{
+use crate::{
     membership::{SyncEnd, TagRequest},
     overlay::Input,
 };

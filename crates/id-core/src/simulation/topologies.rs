@@ -9,7 +9,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use id_harness::topology::{Gateway, Host, Site, Topology};
 
 use super::{Id, Network, tests::report};
-use crate::core::overlay::{Input, Source};
+use crate::overlay::{Input, Source};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);

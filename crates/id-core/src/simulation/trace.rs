@@ -1,10 +1,10 @@
 //! Prints the decisions of simulated nodes, if the variable `TRACE` is set.
 
-use id_proto::GossipMessage;
-use iroh_gossip::api::Event as TopicEvent;
+use id_proto::{GossipMessage, iroh_base::PublicKey};
+use iroh_gossip::proto::Event as TopicEvent;
 
 use super::{World, presence::kind_of, tests::report};
-use crate::core::overlay::{Output, TopicOutput};
+use crate::overlay::{Output, TopicOutput};
 
 impl World<'_> {
     pub(super) fn trace(&self, output: &Output) {
@@ -37,7 +37,7 @@ impl World<'_> {
         line.into_iter().for_each(|(what, peer)| self.print(what, self.id(&peer)));
     }
 
-    pub(super) fn trace_topic(&self, event: &TopicEvent) {
+    pub(super) fn trace_topic(&self, event: &TopicEvent<PublicKey>) {
         match event {
             _ if !self.network.is_traced => {}
             TopicEvent::NeighborUp(peer) => self.print("link", self.id(peer)),

@@ -7,8 +7,8 @@ use rand::RngExt;
 
 use super::{Id, Message, Network, SimEvent, World};
 use crate::{
-    core::failure_detector::LinkCounters,
-    gossip::{link::MAX_QUEUED, wire::PING},
+    failure_detector::LinkCounters,
+    gossip::{MAX_QUEUED, wire::PING},
 };
 
 /// Bytes of a packet without frames: IPv4, UDP, QUIC's short header and the authentication tag.

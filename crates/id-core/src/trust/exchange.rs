@@ -2,19 +2,18 @@
 
 use std::{collections::VecDeque, ops::ControlFlow};
 
-use id_client::{AskError, FailKind};
 use id_proto::{
-    SyncRequest,
+    AskError, FailKind, SyncRequest,
     iroh_base::{EndpointAddr, SecretKey},
     roster::{SignedRecord, SyncResponse},
 };
 
 use super::schedule::Job;
-use crate::core::{keyring::Secrets, roster::Roster};
+use crate::{keyring::Secrets, roster::Roster};
 
 /// One request to the peer.
 #[derive(Debug)]
-pub(crate) enum Call {
+pub enum Call {
     /// `Join`, with a record that this node has signed.
     Join(SignedRecord),
     /// `Sync`. The records that the roster contains need not be verified again.
@@ -23,13 +22,14 @@ pub(crate) enum Call {
 
 /// A finished exchange.
 #[derive(Debug)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     pub(super) job: Job,
     pub(super) result: Result<SyncResponse, AskError>,
 }
 
+/// The requests to one peer that pull its records and keyrings, or tell it of ours.
 #[derive(Debug)]
-pub(crate) struct Exchange {
+pub struct Exchange {
     job: Job,
     /// The calls that are still to try, each with its condition.
     calls: VecDeque<(When, Call)>,
@@ -65,17 +65,18 @@ impl Exchange {
         Self { job, calls, last: When::Always }
     }
 
-    pub(crate) fn peer(&mut self) -> &mut EndpointAddr {
+    /// Returns the peer to call, so that the driver can complete its addresses.
+    pub fn peer(&mut self) -> &mut EndpointAddr {
         &mut self.job.peer
     }
 
     /// Returns the first call.
-    pub(crate) fn begin(&mut self) -> Call {
+    pub fn begin(&mut self) -> Call {
         self.calls.pop_front().expect("there is a `Sync` call").1
     }
 
     /// Takes the result of a call. Returns the next call, or else the result of the exchange.
-    pub(crate) fn resume(
+    pub fn resume(
         &mut self,
         result: Result<SyncResponse, AskError>,
     ) -> ControlFlow<Result<SyncResponse, AskError>, Call> {
@@ -95,7 +96,7 @@ impl Exchange {
     }
 
     /// Ends the exchange, with its result or with the failure of its connection.
-    pub(crate) fn end(self, result: Result<SyncResponse, AskError>) -> Outcome {
+    pub fn end(self, result: Result<SyncResponse, AskError>) -> Outcome {
         Outcome { job: self.job, result }
     }
 }
@@ -108,7 +109,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::core::{
+    use crate::{
         keyring::{ActiveNetworks, Admission, PersistedSecrets},
         trust::schedule::Schedule,
     };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-pub(super) use id_client::local::keyring_file::MAX_TRUSTED;
+pub(super) use id_proto::MAX_TRUSTED;
 use id_proto::{
     Network, NetworkTag, SecretState, SignedKeyring,
     iroh_base::PublicKey,
@@ -10,8 +10,8 @@ use id_proto::{
 };
 
 use super::{RekeyPlan, SecretSettings};
-use crate::core::{
-    keyring::{Admission, PersistedSecrets, Secrets, history::SecretHistory},
+use crate::{
+    keyring::{Admission, PersistedSecrets, SecretHistory, Secrets},
     roster::Roster,
 };
 
@@ -41,7 +41,7 @@ impl KeptKeyring {
     /// Returns the replacement for a damaged file: a history in which the `saved` secret has
     /// replaced the `configured` one. An exclusion may have removed that secret, and only the file
     /// recorded it. Returns `None` if the saved secret cannot be its successor.
-    pub(crate) fn replacing_damaged(configured: &Network, saved: &Network) -> Option<Self> {
+    pub fn replacing_damaged(configured: &Network, saved: &Network) -> Option<Self> {
         let is_successor = configured.is_private()
             && saved.is_private()
             && saved.topic() == configured.topic()
@@ -52,7 +52,7 @@ impl KeptKeyring {
     }
 
     /// Returns the keyring's version, or 0 without a keyring.
-    pub(crate) fn version(&self) -> u64 {
+    pub fn version(&self) -> u64 {
         self.keyring.as_ref().map_or(0, |it| it.version)
     }
 
@@ -63,22 +63,26 @@ impl KeptKeyring {
 
 /// The files that a node has found at its start. A damaged file counts as missing.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Files {
-    pub(crate) kept: KeptKeyring,
+pub struct Files {
+    /// The keyring, and the trusted operators.
+    pub kept: KeptKeyring,
     /// The network of the primary secret.
-    pub(crate) used: Option<Network>,
-    pub(crate) roster: Option<Roster>,
-    pub(crate) admission: Option<Admission>,
+    pub used: Option<Network>,
+    /// The network's roster.
+    pub roster: Option<Roster>,
+    /// The invitation by which the node has joined.
+    pub admission: Option<Admission>,
     /// Whether the previous run knew a revocation that the saved keyring lacks.
-    pub(crate) is_behind: bool,
+    pub is_behind: bool,
     /// Whether `used` may be older than a revocation in the roster.
-    pub(crate) is_stale: bool,
-    pub(crate) rekey: RekeyPlan,
+    pub is_stale: bool,
+    /// The plan to replace a secret that a former member holds.
+    pub rekey: RekeyPlan,
 }
 
 impl Files {
     /// Returns the first files of a node that has founded or joined a roster.
-    pub(crate) fn of(secrets: &Secrets) -> Self {
+    pub fn of(secrets: &Secrets) -> Self {
         // Save the founder as a trusted operator, so that the node accepts the roster again from
         // its peers if the roster file is damaged.
         let founder = secrets.roster().map(|it| it.origin().signer).into_iter().collect();
@@ -97,7 +101,7 @@ impl Files {
 
     /// Validates a sponsor's response to a join of the roster `id`, and returns the files that
     /// replace these. `now` is the Unix time in seconds.
-    pub(crate) fn after_joining(
+    pub fn after_joining(
         self,
         me: PublicKey,
         id: RosterId,
@@ -121,7 +125,7 @@ impl Files {
 
     /// Returns the secrets of a node that starts with these files. They trust no operator yet. The
     /// keyring's signer was validated when the keyring was adopted.
-    pub(crate) fn resume(self, me: PublicKey, settings: &SecretSettings) -> Secrets {
+    pub fn resume(self, me: PublicKey, settings: &SecretSettings) -> Secrets {
         let Self { kept: KeptKeyring { keyring, history, .. }, used, roster, admission, .. } = self;
         // Without its keyring, the node falls back to `used`, which a revoked machine may know.
         let is_behind = self.is_behind || self.is_stale && keyring.is_none() && roster.is_some();
@@ -131,18 +135,23 @@ impl Files {
 
     /// Returns the save that puts these files into a directory, whatever it holds. It sets no mark,
     /// because after a failure that would apply to the directory's previous network.
-    pub(crate) fn into_save(self) -> Save {
+    pub fn into_save(self) -> Save {
         Save { behind: None, ..Written { is_stale: true, ..Written::default() }.save_of(self) }
     }
 }
 
 /// An atomic change of one file.
 #[derive(Debug, Clone)]
-pub(crate) enum Write {
+pub enum Write {
+    /// Save the roster.
     Roster(Roster),
+    /// Save the keyring.
     Keyring(KeptKeyring),
+    /// Save the network that is in use.
     Network(Box<Network>),
+    /// Save the invitation by which the node joins or returns.
     Admission(Admission),
+    /// Save the plan to replace the secret.
     Rekey(RekeyPlan),
     /// Records that the saved keyring, which has this version, lacks a revocation. Never fails.
     MarkBehind(u64),
@@ -154,7 +163,7 @@ pub(crate) enum Write {
 
 /// The writes that bring the files up to date.
 #[derive(Debug, Clone)]
-pub(crate) struct Save {
+pub struct Save {
     writes: Vec<Write>,
     /// The version of the saved keyring, if it lacks a revocation that the new one has.
     behind: Option<u64>,
@@ -162,7 +171,7 @@ pub(crate) struct Save {
 
 /// The end of a [`Save`].
 #[derive(Debug)]
-pub(crate) struct Saved {
+pub struct Saved {
     /// The writes that have succeeded.
     done: Vec<Write>,
     /// Why the next write has failed.
@@ -175,7 +184,7 @@ impl Save {
     /// # Errors
     ///
     /// Returns that failure, and the writes before it.
-    pub(crate) fn try_perform<E>(
+    pub fn try_perform<E>(
         self,
         mut write: impl FnMut(&Write) -> Result<(), E>,
     ) -> (Vec<Write>, Result<(), E>) {
@@ -190,7 +199,7 @@ impl Save {
     }
 
     /// Like [`Self::try_perform`], but returns the input for the machine.
-    pub(crate) fn perform<E: ToString>(self, write: impl FnMut(&Write) -> Result<(), E>) -> Saved {
+    pub fn perform<E: ToString>(self, write: impl FnMut(&Write) -> Result<(), E>) -> Saved {
         let (done, result) = self.try_perform(write);
         Saved { done, error: result.err().map(|it| it.to_string()) }
     }
@@ -281,10 +290,7 @@ mod tests {
     use id_proto::{iroh_base::SecretKey, roster::RosterChange};
 
     use super::*;
-    use crate::{
-        core::{AccessList, keyring::SigningKeys},
-        testing::id,
-    };
+    use crate::{AccessList, keyring::SigningKeys, testing::id};
 
     const NOW: Duration = Duration::from_secs(1_800_000_000);
 

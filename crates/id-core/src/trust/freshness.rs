@@ -9,7 +9,7 @@ use std::time::Duration;
 use id_proto::{iroh_base::PublicKey, limits::MAX_CLOCK_SKEW};
 
 use super::Peers;
-use crate::core::{
+use crate::{
     Now,
     roster::{Currency, Roster},
 };

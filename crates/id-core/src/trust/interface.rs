@@ -9,7 +9,7 @@ use id_proto::{
 };
 
 use super::{Exchange, Outcome, Save, Saved, Warning, links::RosterUpdate};
-use crate::core::{
+use crate::{
     Now, Role,
     keyring::{ActiveNetworks, Refusal, Restrictions, Secrets, SigningKeys},
     rotation::Follow,
@@ -48,38 +48,46 @@ impl SecretSettings {
 }
 
 /// What a node starts with, besides its files.
-pub(crate) struct Setup {
-    pub(crate) keys: SigningKeys,
-    pub(crate) role: Role,
-    pub(crate) settings: SecretSettings,
+pub struct Setup {
+    /// The keys that the node signs with.
+    pub keys: SigningKeys,
+    /// Whether the node is a member or an observer.
+    pub role: Role,
+    /// The configured secrets.
+    pub settings: SecretSettings,
     /// Generates an unguessable secret.
-    pub(crate) fresh_secret: Box<dyn FnMut() -> String + Send + Sync>,
+    pub fresh_secret: Box<dyn FnMut() -> String + Send + Sync>,
 }
 
 /// The time, and the state of the rest of the node.
-pub(crate) struct Surroundings<'a, P> {
-    pub(crate) now: Now,
-    pub(crate) peers: &'a P,
+pub struct Surroundings<'a, P> {
+    /// The current time.
+    pub now: Now,
+    /// The node's peers.
+    pub peers: &'a P,
     /// The topics that the node is in, including those of removed secrets.
-    pub(crate) joined: &'a [NetworkTag],
-    pub(crate) bootstrap: &'a [EndpointAddr],
+    pub joined: &'a [NetworkTag],
+    /// The configured bootstrap peers.
+    pub bootstrap: &'a [EndpointAddr],
 }
 
 /// A change that has to be signed or saved.
 #[derive(Debug)]
-pub(crate) enum Change {
+pub enum Change {
+    /// A change of the secrets.
     Secrets(SecretChange),
+    /// A change of the roster.
     Roster(RosterChange),
     /// A caller, and its unverified join record.
     Join(PublicKey, Vec<u8>),
 }
 
 /// The result of a change.
-pub(crate) type Reply = Result<(), Refusal>;
+pub type Reply = Result<(), Refusal>;
 
 /// A hint that a peer may have a newer keyring.
 #[derive(Debug)]
-pub(crate) enum KeyringHint {
+pub enum KeyringHint {
     /// The peer announces this version.
     Has(PublicKey, u64),
     /// The peer may have records or secrets that this node lacks: it is a former member that
@@ -93,7 +101,7 @@ pub(crate) enum KeyringHint {
 
 impl KeyringHint {
     /// Returns the hint in a `Sync` request that was served with `response`, if it is a notice.
-    pub(crate) fn of_request(
+    pub fn of_request(
         caller: PublicKey,
         request: &SyncRequest,
         response: &SyncResponse,
@@ -105,22 +113,28 @@ impl KeyringHint {
 
 /// Something that has happened. `R` identifies an author that awaits a response.
 #[derive(Debug)]
-pub(crate) enum Input<R> {
+pub enum Input<R> {
     /// The node has started. `remembered` are the peers of its previous run.
     Start {
+        /// The peers of the previous run.
         remembered: Vec<EndpointAddr>,
+        /// The seed of the random choices.
         seed: u64,
     },
     /// The settings were reloaded.
     Configure {
+        /// The new settings.
         settings: Box<SecretSettings>,
+        /// The saved peers of the configured network.
         remembered: Vec<EndpointAddr>,
+        /// The author of the reload.
         reply: R,
     },
     /// The node is to use this invitation from now on, and to ask for this name.
     Offer(Box<RosterInvitation>, Option<String>),
     /// An operator or a joining node requests a change.
     Change(Change, R),
+    /// There is a sign that a peer has another keyring or roster.
     Hint(KeyringHint),
     /// An [`Output::Search`] has found these nodes.
     Found(Vec<EndpointAddr>),
@@ -137,7 +151,7 @@ pub(crate) enum Input<R> {
 /// Something to do. Each output must have taken effect before the next is performed. Saves,
 /// requests and searches only have to be started.
 #[derive(Debug)]
-pub(crate) enum Output<R> {
+pub enum Output<R> {
     /// Serve requests from this state.
     Publish(Arc<Secrets>),
     /// Apply these revocations and reserved names.
@@ -146,8 +160,11 @@ pub(crate) enum Output<R> {
     WithdrawPasses,
     /// Report that the secrets have changed.
     Switching {
+        /// The version of the keyring.
         version: u64,
+        /// The network of the primary secret.
         network: NetworkTag,
+        /// The number of further accepted secrets.
         n_accepted: usize,
     },
     /// Enter the topics of these secrets. The address is that of the `source`.
@@ -156,11 +173,14 @@ pub(crate) enum Output<R> {
     Save(Save),
     /// Send an update to a neighbour.
     Update(PublicKey, RosterUpdate),
+    /// Perform an exchange with a peer.
     Request(Box<Exchange>),
     /// Search the local network for the nodes of any private network.
     Search,
     /// Forget a gone peer, which is no longer a member.
     Forget(PublicKey),
+    /// Respond to the author of a change.
     Respond(R, Reply),
+    /// Log a warning.
     Warn(Warning),
 }

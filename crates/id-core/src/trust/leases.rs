@@ -3,7 +3,7 @@
 use id_proto::iroh_base::PublicKey;
 
 use super::Peers;
-use crate::core::roster::Roster;
+use crate::roster::Roster;
 
 /// The leases of the ephemeral members that are gone.
 #[derive(Debug, Default)]

@@ -24,7 +24,7 @@ use id_proto::{
 use serde::{Deserialize, Serialize};
 
 use super::schedule::Schedule;
-use crate::core::{Bucket, Rate, keyring::Secrets, roster::Roster, timings::ROSTER_SYNC};
+use crate::{Bucket, Rate, keyring::Secrets, roster::Roster, timings::ROSTER_SYNC};
 
 /// Maximum number of records in an update. Origin: that many of the longest joins fit into a frame.
 pub(crate) const MAX_RECORDS: usize = 14;
@@ -53,7 +53,7 @@ const MAX_FORMER: usize = 32;
 
 /// A message that reports the state of a node's roster and keyrings to a neighbour.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RosterUpdate {
+pub struct RosterUpdate {
     pub(crate) kind: UpdateKind,
     pub(crate) summary: Summary,
     pub(crate) n_records: u32,
@@ -304,7 +304,7 @@ impl RosterLinks {
         if kind == UpdateKind::Partial
             || (theirs.roster, theirs.keyrings) != (own.roster, own.keyrings)
         {
-            schedule.on_report(peer, [theirs, own], now);
+            schedule.on_peer_summary(peer, [theirs, own], now);
         } else {
             link.difference =
                 Some(Difference { summary: theirs, n_records, since, updated_at: now });
@@ -362,7 +362,7 @@ impl RosterLinks {
         if let Some(peer) = oldest.map(|(peer, _)| *peer)
             && let Some(theirs) = self.links.get_mut(&peer).and_then(|it| it.difference.take())
         {
-            schedule.on_report(peer, [theirs.summary, summary], now);
+            schedule.on_peer_summary(peer, [theirs.summary, summary], now);
             self.repaired_at = now;
         }
         let is_waiting = |it: &RosterLink| it.pending.is_some() && !it.is_urgent;

@@ -4,11 +4,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::{NetworkTag, Statement, iroh_base::PublicKey};
 
-use crate::core::View;
+use crate::View;
 
 /// The parts of a present peer's announcement that concern trust.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sighting {
+pub struct Sighting {
     /// The version of its keyring.
     pub(crate) keyring: Option<u64>,
     /// The Unix time in seconds at which it was signed, by the peer's clock.
@@ -17,20 +17,26 @@ pub(crate) struct Sighting {
 }
 
 /// A snapshot of a node's peers. Histories that span months implement it without a membership.
-pub(crate) trait Peers {
+pub trait Peers {
     /// Returns whether no neighbour is responsive.
     fn is_isolated(&self) -> bool;
     /// Returns whether the node has read a neighbour's table.
     fn has_joined(&self) -> bool;
     /// Returns the gossip neighbours, sorted.
     fn neighbours(&self) -> &[PublicKey];
+    /// Returns the peers in the table.
     fn present(&self) -> impl ExactSizeIterator<Item = PublicKey>;
+    /// Returns what a present peer has last announced.
     fn sighting(&self, peer: &PublicKey) -> Option<Sighting>;
+    /// Returns whether any peer is suspected.
     fn has_suspects(&self) -> bool;
+    /// Returns whether `peer` is suspected.
     fn is_suspected(&self, peer: &PublicKey) -> bool;
     /// Returns the peers that were lost or have left.
     fn gone(&self) -> impl Iterator<Item = PublicKey>;
+    /// Returns the number of gone peers.
     fn n_gone(&self) -> usize;
+    /// Returns whether `peer` was lost or has left.
     fn is_gone(&self, peer: &PublicKey) -> bool;
     /// Returns whether a peer is gone without having left.
     fn has_missing(&self) -> bool;

@@ -3,7 +3,7 @@
 //! Lists, files and library calls need only the secret, so a machine whose lease has ended keeps
 //! them until the secret changes. A change is useless while that machine can return by its
 //! invitation, and it cuts off the clients that have only a ticket. The node therefore acts only on
-//! [stranded](crate::core::roster::Roster::stranded) machines, and gives notice first. Each notice
+//! [stranded](crate::roster::Roster::stranded) machines, and gives notice first. Each notice
 //! begins after the previous change, which bounds their rate.
 
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::{
     Peers, Surroundings,
     freshness::{Attendance, REVIEW_INTERVAL},
 };
-use crate::core::keyring::Secrets;
+use crate::keyring::Secrets;
 
 /// A node replaces the secret only after it has been in touch with the network for this fraction of
 /// the notice. After an absence, running members seem stranded until their renewals arrive. Origin:
@@ -25,7 +25,7 @@ const CONTACT_DIVISOR: u32 = 144;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RekeyPlan {
     /// The valid secrets, the oldest first, each with the time since which members can fetch it.
-    pub(crate) secrets: Vec<(NetworkTag, u64)>,
+    pub secrets: Vec<(NetworkTag, u64)>,
     /// When the node replaces them.
     pub due: Option<u64>,
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, mem, time::Duration};
 use id_proto::iroh_base::PublicKey;
 
 use super::{RekeyPlan, Reply, Save, Saved, files::Written};
-use crate::core::keyring::Secrets;
+use crate::keyring::Secrets;
 
 /// Delay before retrying a failed save. Origin: a guess; a write to a full disk fails at once.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

@@ -32,7 +32,7 @@ use id_proto::{
 
 use self::rounds::Rounds;
 pub(super) use self::rounds::{MAX_POLLED, PeerCounts, Round};
-use crate::core::{make_room, timings::ROSTER_SYNC};
+use crate::{make_room, timings::ROSTER_SYNC};
 
 /// Maximum number of queued requests of each purpose, and of remembered peers. Origin: it covers
 /// the peers to which a node has gossip connections.
@@ -121,7 +121,7 @@ impl Schedule {
     }
 
     /// Handles the summary that an authorized peer has reported.
-    pub(super) fn on_report(
+    pub(super) fn on_peer_summary(
         &mut self,
         peer: PublicKey,
         [theirs, own]: [Summary; 2],

@@ -14,7 +14,7 @@ use super::{
     links::{RosterLinks, RosterUpdate},
     schedule::{Job, MAX_POLLED, PeerCounts, Round, Schedule},
 };
-use crate::core::{Now, keyring::Secrets, scale::LARGE, timings::ROSTER_SYNC, with_jitter};
+use crate::{Now, keyring::Secrets, scale::LARGE, timings::ROSTER_SYNC, with_jitter};
 
 /// Minimum interval between searches of the local network. Origin: a node without neighbours polls
 /// its peers at the same interval.
@@ -74,7 +74,7 @@ impl Syncer {
             }
             KeyringHint::Has(..) => {}
             KeyringHint::Notice(peer, theirs) => {
-                self.schedule.on_report(peer, [theirs, secrets.summary()], now);
+                self.schedule.on_peer_summary(peer, [theirs, secrets.summary()], now);
             }
             KeyringHint::Update(peer, update) => {
                 let (schedule, now) = (&mut self.schedule, (now, unix.as_secs()));
@@ -136,9 +136,11 @@ impl Syncer {
         }
     }
 
-    /// Checks for clock jumps and isolation, and decides whether the roster is current. Call it
-    /// before each change of the roster, and at least once in each review interval. Returns whether
-    /// the caller has to run `Secrets::settle`.
+    /// Decides whether this node has recently compared its roster with enough members to act on it
+    /// as an operator. A clock jump or an isolation voids the earlier comparisons.
+    ///
+    /// Call it before each change of the roster, and at least once in each review interval. If it
+    /// returns `true`, call `Secrets::settle`, which may now have work to do.
     pub(super) fn review(&mut self, secrets: &mut Secrets, peers: &impl Peers, now: Now) -> bool {
         let Some(roster) = secrets.roster().cloned() else {
             self.recover_while(secrets.has_lost_roster(), now.mono);
@@ -348,26 +350,39 @@ fn known(peers: &impl Peers) -> impl Iterator<Item = EndpointAddr> {
 
 #[cfg(test)]
 mod tests {
-    use id_proto::{Network, PeerState, iroh_base::SecretKey, roster::RosterChange};
+    use std::sync::Arc;
+
+    use id_proto::{
+        Network, PeerState, SignedAnnouncement, Source, iroh_base::SecretKey, roster::RosterChange,
+    };
 
     use super::*;
     use crate::{
-        core::{
-            View,
-            keyring::{ActiveNetworks, SigningKeys},
-            membership::{Membership, MembershipConfig, OwnFacts},
-        },
-        rpc::synthetic::responder,
+        View,
+        keyring::{ActiveNetworks, SigningKeys},
+        membership::{Entry, Membership, MembershipConfig, Moment, OwnFacts},
         testing::announcement,
     };
+
+    fn entry(announcement: SignedAnnouncement) -> Arc<Entry> {
+        let (id, heard) = (announcement.node_id, Moment::before(Duration::ZERO, Duration::ZERO));
+        Arc::new(Entry::new(announcement, Source::Gossip, id, heard))
+    }
 
     #[test]
     fn joiner_of_a_large_network_polls_only_bootstrap_peers_and_absent_ones() {
         let signed = |seed| announcement(&SecretKey::from_bytes(&[seed; 32]));
         let [me, inviter, absent] = [0, 1, 99].map(|seed| signed(seed).node_id);
-        let mut view =
-            View::clone(&responder(signed(0), (1..30).map(signed).collect()).view.borrow());
-        view.isolated = false;
+        let mut view = View {
+            own: signed(0),
+            entries: (1..30).map(signed).map(entry).collect(),
+            neighbours: Vec::new(),
+            isolated: false,
+            n_unverified: 0,
+            introducers: Vec::new(),
+            stats: Default::default(),
+            knowledge: Default::default(),
+        };
         view.entries.sort_by_key(|it| it.node_id());
         let networks = ActiveNetworks { used: Network::public(), accepted: Default::default() };
         let secrets = Secrets::new(me, networks, BTreeSet::new(), Default::default());
@@ -389,7 +404,7 @@ mod tests {
         let mut members = Membership::start(key(0), MembershipConfig::new(&network), facts, 0, now);
         let lost = (2..6).map(|seed| (signed(seed), PeerState::Lost.into(), Duration::ZERO));
         members.begin_with_known(lost.collect(), true, now);
-        let entries = responder(signed(0), vec![signed(1)]).view.borrow().entries.clone();
+        let entries = vec![entry(signed(1))];
         let view = View { entries, isolated: false, ..members.view() };
 
         let n_polls = |operator| {

@@ -5,19 +5,23 @@ use std::collections::BTreeSet;
 use id_proto::{SignedKeyring, iroh_base::PublicKey, roster::RosterId};
 
 use super::files::MAX_TRUSTED;
-use crate::core::{keyring::Secrets, roster::Expiring};
+use crate::{keyring::Secrets, roster::Expiring};
 
+/// An event of the roster or the secrets that an administrator should see in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Warning {
+pub enum Warning {
     /// This peer has this other roster.
     OtherRoster(PublicKey, RosterId),
     /// A keyring was ignored, because this node does not trust its operator.
     Untrusted {
+        /// The keyring's signer.
         operator: PublicKey,
+        /// The keyring's version.
         version: u64,
     },
     /// This node is not on the network's roster.
     NotOnRoster,
+    /// A reusable invitation on which members depend expires soon, or has expired.
     Expiring(Expiring),
     /// The roster is this full, in percent.
     Filling(usize),
@@ -26,11 +30,14 @@ pub(crate) enum Warning {
     ExclusionDropped(PublicKey),
     /// This node will replace the secret, which this many former members may hold.
     RekeyPlanned {
+        /// The number of those former members.
         n_holders: usize,
+        /// The time until the replacement, in seconds.
         secs_left: u64,
     },
     /// It has replaced that secret.
     Rekeyed {
+        /// The number of former members that may hold it.
         n_holders: usize,
     },
     /// Saves have begun to fail with this error, or succeed again.

@@ -8,7 +8,11 @@ use std::{
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
-use id_proto::iroh_base::PublicKey;
+use id_core::{
+    Backoff, Counts, View,
+    gossip::wire::{FrameRules, MAX_MESSAGE_LEN},
+};
+use id_proto::{Peer, iroh_base::PublicKey};
 use iroh_gossip::{TopicId, api::Event as GossipEvent};
 use rand::seq::IteratorRandom;
 use tokio::{
@@ -20,17 +24,8 @@ use super::{
     MAX_COMMANDS, MAX_EVENTS, MAX_INCOMING, SHUTDOWN_TIMEOUT,
     shared_connection::Topics,
     swarm::{Channels, Swarm, TopicCommand, TopicKind},
-    wire::FrameRules,
 };
-use crate::{
-    core::{Counts, Peer, View, backoff::Backoff},
-    net::{Context, Routes, peer_ip::seen_from_here},
-};
-
-/// Maximum length of a message in an application topic, in bytes.
-///
-/// Origin: an iroh-gossip frame holds 4095 bytes, of which up to 40 are overhead.
-pub const MAX_MESSAGE_LEN: usize = 4000;
+use crate::net::{Context, Routes, peer_ip::seen_from_here};
 
 /// An error from joining a topic or sending to it.
 ///
@@ -316,7 +311,7 @@ impl JoinSelector {
     /// expired or the number of matching peers has grown.
     pub(super) fn select(
         &mut self,
-        neighbours: &super::mesh::Neighbours,
+        neighbours: &id_core::gossip::mesh::Neighbours,
         now: Duration,
     ) -> Vec<PublicKey> {
         let is_needed = neighbours.len() < FEW_NEIGHBOURS;

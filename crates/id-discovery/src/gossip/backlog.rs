@@ -8,13 +8,9 @@ use std::{
     time::Duration,
 };
 
+use id_core::gossip::{mesh::CACHE_RETENTION, wire::MessageId};
 use id_proto::iroh_base::PublicKey;
 
-use super::wire::MessageId;
-
-/// How long Plumtree caches a message for `Graft` requests. Origin: requests arrive within a
-/// second; iroh-gossip's 30 s would triple the memory that a flood takes.
-pub(super) const CACHE_RETENTION: Duration = Duration::from_secs(10);
 /// Interval between `IHave` batches. Origin: with [`BATCH`], 2,000 ids a second, half of a link's
 /// rate limit.
 pub(super) const IHAVE_INTERVAL: Duration = Duration::from_millis(50);

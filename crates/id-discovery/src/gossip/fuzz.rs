@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use id_core::gossip::{
+    Notice,
+    mesh::{Config, Input, Mesh, Output},
+    wire::{self, FrameRules, InboundFrame, MAX_FRAME},
+};
 use id_proto::{iroh_base::SecretKey, limits::MAX_GOSSIP_LEN};
 use rand::{SeedableRng, rngs::StdRng};
 use tokio::time::Instant;
 
-use super::{
-    Notice,
-    mesh::{Config, Input, Mesh, Output},
-    peer_addr_cache::PeerAddrCache,
-    wire::{self, FrameRules, InboundFrame, MAX_FRAME},
-};
+use super::peer_addr_cache::PeerAddrCache;
 
 /// Delivers a frame to a node with two neighbours, and returns whether it decodes.
 ///

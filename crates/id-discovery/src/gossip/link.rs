@@ -14,6 +14,13 @@ use std::{
 
 use futures::FutureExt;
 use id_client::Route;
+use id_core::{
+    LinkCounters,
+    gossip::{
+        MAX_QUEUED, Notice,
+        wire::{self, FrameRules, InboundFrame, MAX_FRAME},
+    },
+};
 use iroh::endpoint::{Connection, ConnectionError, RecvStream, SendStream, VarInt, WriteError};
 use iroh_gossip::TopicId;
 use tokio::{
@@ -22,19 +29,9 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    notice::Notice,
-    shared_connection::{Frames, SharedConnection, UNKNOWN_TOPIC},
-    wire::{self, FrameRules, InboundFrame, MAX_FRAME},
-};
-use crate::{
-    core::failure_detector::LinkCounters,
-    net::{address_book::remote_addr, contain, tracked},
-};
+use super::shared_connection::{Frames, SharedConnection, UNKNOWN_TOPIC};
+use crate::net::{address_book::remote_addr, contain, tracked};
 
-/// Capacity of the send queue; further frames are dropped. Origin: a one-second burst, or 0.5 MB of
-/// membership messages.
-pub(crate) const MAX_QUEUED: usize = 512;
 /// Maximum number of streams waiting to be read; further ones are discarded. Origin: a peer opens a
 /// stream only after its last has ended, and waiting streams take memory.
 const MAX_STREAMS: usize = 1;

@@ -6,16 +6,17 @@ use std::{
     time::Duration,
 };
 
+use id_core::{
+    LinkCounters,
+    gossip::{Notice, wire::FrameRules},
+};
 use id_proto::iroh_base::PublicKey;
 use tokio::time::Instant;
 
 use super::{
     link::{End, Events, Link},
-    notice::Notice,
     shared_connection::{Frames, SharedConnection},
-    wire::FrameRules,
 };
-use crate::core::failure_detector::LinkCounters;
 
 /// Maximum number of links besides one per retained neighbour. Origin: HyParView keeps 5, and a few
 /// more while it refills; the rest absorbs a burst of joins.

@@ -8,11 +8,10 @@ use std::{
 };
 
 use id_client::AddressPolicy;
+use id_core::gossip::wire::MAX_PEER_DATA;
 use id_proto::iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr};
 use iroh_gossip::proto::PeerData;
 use serde::{Deserialize, Serialize};
-
-use super::wire::MAX_PEER_DATA;
 
 /// Capacity of the cache. Origin: HyParView tracks a few dozen peers, and uses an address soon
 /// after receiving it.

@@ -14,6 +14,16 @@ use std::{
 };
 
 use futures::StreamExt;
+use id_core::{
+    MeshPolicy,
+    gossip::{
+        Notice, RateLimiter,
+        mesh::{self, CROSSED_DIAL_WINDOW, Input, Mesh, Timer},
+        wire::{FrameRules, InboundFrame},
+    },
+    opens_link,
+    overlay::Priority,
+};
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 use iroh::endpoint::Connection;
 use iroh_gossip::{
@@ -30,21 +40,16 @@ use tracing::{debug, warn};
 
 use self::effects::{DialResult, MAX_DIALS};
 use super::{
-    GossipCount, Notice,
+    GossipCount,
     app_topic::JoinSelector,
     backlog::{Backlog, IHAVE_INTERVAL},
-    ban_list::{BanList, RateLimiter},
+    ban_list::BanList,
     link::{End, LinkEvent},
     links::Links,
-    mesh::{self, CROSSED_DIAL_WINDOW, Input, Mesh, Timer},
     peer_addr_cache::{self, PeerAddrCache},
     shared_connection::{Incoming, NetworkTopics, SharedConnection, Topics},
-    wire::{FrameRules, InboundFrame},
 };
-use crate::{
-    core::{overlay::Priority, rotation::opens_link, scale::MeshPolicy},
-    net::{Context, tracked},
-};
+use crate::net::{Context, tracked};
 
 /// Maximum number of frames queued per pending dial. Origin: a guess; a new peer gets two or three.
 const MAX_QUEUED: usize = 16;

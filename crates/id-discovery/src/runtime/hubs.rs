@@ -1,6 +1,8 @@
 //! The task that keeps an endpoint connected to the hubs of its network.
 
 mod check;
+#[cfg(test)]
+mod tests;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -13,6 +15,11 @@ use id_client::{
     AddressPolicy, Hubs,
     hub_internals::{Login, Uplinks},
 };
+use id_core::{
+    LARGE, View,
+    hubs::{HubState, HubTable, Known, listed},
+    membership::Entry,
+};
 use id_proto::{NetworkTag, hub::Hub, iroh_base::PublicKey};
 use tokio::{
     sync::watch,
@@ -23,12 +30,6 @@ use tracing::{info, warn};
 
 use self::check::{CHECK_TIMEOUT, check};
 use crate::{
-    core::{
-        View,
-        hubs::{HubState, HubTable, Known, listed},
-        membership::Entry,
-        scale::LARGE,
-    },
     net::{Context, hubs::describe},
     rpc::SecretsHandle,
     store::data_dir::{self, DataDir},

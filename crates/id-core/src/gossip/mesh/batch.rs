@@ -15,8 +15,8 @@ use id_proto::iroh_base::PublicKey;
 
 use super::{Notice, Output, Timer};
 use crate::{
-    core::trust::links::RosterUpdate,
     gossip::wire::{self, MessageId},
+    trust::links::RosterUpdate,
 };
 
 /// Number of items at which a batch is sent early. Origin: this is an eighth of the capacity of a

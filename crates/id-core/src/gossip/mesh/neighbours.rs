@@ -10,8 +10,9 @@ use crate::gossip::notice::{Degree, MAX_REFERRALS, Notice};
 /// Maximum number of links that stay open because announcements name them. Origin: twice the mean.
 const MAX_PINNED: usize = 8;
 
+/// The neighbours in a topic: HyParView's active view, and the retained ones.
 #[derive(Debug, Default)]
-pub(crate) struct Neighbours(BTreeMap<PublicKey, Neighbour>);
+pub struct Neighbours(BTreeMap<PublicKey, Neighbour>);
 
 #[derive(Debug, Default)]
 struct Neighbour {
@@ -38,24 +39,28 @@ impl Neighbour {
 }
 
 impl Neighbours {
-    pub(crate) fn contains(&self, peer: &[u8; 32]) -> bool {
+    /// Returns whether `peer` is a neighbour.
+    pub fn contains(&self, peer: &[u8; 32]) -> bool {
         self.0.contains_key(peer)
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// Returns the number of neighbours.
+    pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Returns whether there is no neighbour.
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = PublicKey> {
+    /// Returns the neighbours, sorted by id.
+    pub fn iter(&self) -> impl Iterator<Item = PublicKey> {
         self.0.keys().copied()
     }
 
     /// Returns when `peer` became a neighbour.
-    pub(crate) fn since(&self, peer: &PublicKey) -> Option<Duration> {
+    pub fn since(&self, peer: &PublicKey) -> Option<Duration> {
         self.0.get(peer).map(|it| it.since)
     }
 
@@ -111,7 +116,7 @@ impl Neighbours {
     }
 
     /// Returns whether both ends of the link to `peer` allow slow pings.
-    pub(crate) fn is_slow(&self, peer: &PublicKey) -> bool {
+    pub fn is_slow(&self, peer: &PublicKey) -> bool {
         self.0.get(peer).is_some_and(|it| it.allows_slow && it.sent_slow)
     }
 

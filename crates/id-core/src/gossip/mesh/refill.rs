@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::MIN_NEIGHBOURS;
-use crate::core::{scale::ENOUGH_NEIGHBOURS, timings::SURGE};
+use crate::{scale::ENOUGH_NEIGHBOURS, timings::SURGE};
 
 /// Refusals in a row after which a node with enough neighbours gives up. Origin: a guess; three in
 /// four nodes of a large network have a free slot.

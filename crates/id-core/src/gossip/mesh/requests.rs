@@ -8,7 +8,7 @@ use super::{ACTIVE_VIEW, Config, Mesh, Message, Notice, Output, Priority, wire};
 
 /// How long after a peer became a neighbour its request or second connection is taken for a
 /// simultaneous dial, not a restart. Origin: a guess; a dial takes less.
-pub(crate) const CROSSED_DIAL_WINDOW: Duration = Duration::from_secs(1);
+pub const CROSSED_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
 impl Mesh {
     /// Adds peers to the passive view. The state machine then sends one of them a `Neighbor`

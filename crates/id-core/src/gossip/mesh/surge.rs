@@ -12,7 +12,8 @@ use super::{InboundFrame, Mesh, Output, Timer, batch::Item, wire};
 const REFUTATION_WINDOW: Duration = Duration::from_secs(5);
 
 impl Mesh {
-    pub(crate) fn is_in_handover(&self) -> bool {
+    /// Returns whether all nodes are entering this topic together.
+    pub fn is_in_handover(&self) -> bool {
         self.policy.is_in_handover
     }
 

@@ -5,8 +5,8 @@ use rand::SeedableRng;
 
 use super::*;
 use crate::{
-    core::trust::links::{RosterUpdate, UpdateKind},
     gossip::{notice::Degree, wire::FrameRules},
+    trust::links::{RosterUpdate, UpdateKind},
 };
 
 const TOPIC: TopicId = TopicId::from_bytes([7; 32]);

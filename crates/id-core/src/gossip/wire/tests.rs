@@ -1,10 +1,9 @@
 use id_proto::{iroh_base::SecretKey, limits::MAX_GOSSIP_LEN};
 use iroh_gossip::proto::{Command, Config, InEvent, OutEvent, PeerData, Scope as Reach, State};
+use n0_future::time::Instant;
 use rand::{SeedableRng, rngs::StdRng};
-use tokio::time::Instant;
 
 use super::*;
-use crate::gossip::MAX_MESSAGE_LEN;
 
 const TOPIC: TopicId = TopicId::from_bytes([7; 32]);
 const RULES: FrameRules = FrameRules { topic: TOPIC, max_len: MAX_GOSSIP_LEN };

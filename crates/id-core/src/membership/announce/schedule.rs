@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::jitter;
-use crate::core::{
+use crate::{
     Bucket, Rate,
     failure_detector::FailureTimeout,
     membership::{Now, table::budgets::AUTHOR_GAP},
@@ -31,11 +31,11 @@ const TRAVEL_SLACK: Duration = Duration::from_secs(1);
 /// The time that one announcement is charged against the rate limit.
 const ANNOUNCEMENT_COST: Duration = AUTHOR_GAP.saturating_add(TRAVEL_SLACK);
 /// The rate at which tag changes are announced in a private network. Origin: it stays below the
-/// limit that peers apply, [`crate::core::membership::table::budgets::MEMBER_RATE`].
+/// limit that peers apply, [`crate::membership::table::budgets::MEMBER_RATE`].
 const EXPEDITED_RATE: Rate = Rate { burst: 8, gap: Duration::from_millis(500) };
 
 #[derive(Debug, Default)]
-pub(in crate::core::membership) struct AnnounceSchedule {
+pub(in crate::membership) struct AnnounceSchedule {
     /// When the next periodic announcement is due.
     regular_at: Duration,
     /// When an announcement that an event triggered is due.
@@ -60,25 +60,25 @@ pub(in crate::core::membership) struct AnnounceSchedule {
 }
 
 impl AnnounceSchedule {
-    pub(in crate::core::membership) fn new(now: Now) -> Self {
+    pub(in crate::membership) fn new(now: Now) -> Self {
         Self { regular_at: now.mono, ..Self::default() }
     }
 
     /// Schedules a debounced announcement of a change.
-    pub(in crate::core::membership) fn on_change(&mut self, now: Now) {
+    pub(in crate::membership) fn on_change(&mut self, now: Now) {
         self.want(now.mono + CHANGE_DEBOUNCE);
         self.renewal_at.get_or_insert(now.mono + CHANGE_DEBOUNCE);
     }
 
     /// Sends a change within the higher rate limit of private networks.
-    pub(in crate::core::membership) fn expedite(&mut self, now: Now) {
+    pub(in crate::membership) fn expedite(&mut self, now: Now) {
         let wait = CHANGE_DEBOUNCE.max(self.expedited.next_in(EXPEDITED_RATE, now.mono));
         self.expedited_at.get_or_insert(now.mono + wait);
     }
 
     /// Schedules a refutation. One announcement refutes all earlier suspicions, and peers that
     /// received them exempt it from the rate limit.
-    pub(in crate::core::membership) fn refute(&mut self, timeout: FailureTimeout, now: Now) {
+    pub(in crate::membership) fn refute(&mut self, timeout: FailureTimeout, now: Now) {
         let gap = REFUTATION_GAP.min(timeout.refutation() / 5);
         let after_gap = self.last_sent.map_or(Duration::ZERO, |last| last + gap);
         let at = now.mono.max(after_gap);
@@ -86,43 +86,43 @@ impl AnnounceSchedule {
     }
 
     /// Returns whether the next announcement is a refutation.
-    pub(in crate::core::membership) fn is_refuting(&self) -> bool {
+    pub(in crate::membership) fn is_refuting(&self) -> bool {
         self.refutation_at.is_some()
     }
 
     /// Schedules another announcement for the time when the peers' rate limit for this key has
     /// refilled. Another node with the same key may have exhausted it.
-    pub(in crate::core::membership) fn confirm_later(&mut self, now: Now) {
+    pub(in crate::membership) fn confirm_later(&mut self, now: Now) {
         self.confirmation_at = Some(now.mono + ANNOUNCEMENT_COST * AUTHOR_BURST);
     }
 
     /// Returns when an announcement was last sent to at least one neighbour.
-    pub(in crate::core::membership) fn last_sent(&self) -> Option<Duration> {
+    pub(in crate::membership) fn last_sent(&self) -> Option<Duration> {
         self.last_sent
     }
 
     /// Suppresses announcements until the given time.
-    pub(in crate::core::membership) fn hold(&mut self, until: Duration) {
+    pub(in crate::membership) fn hold(&mut self, until: Duration) {
         self.confirmation_at = None;
         self.held_until = until;
     }
 
     /// Postpones broadcasts until the given time.
-    pub(in crate::core::membership) fn defer(&mut self, until: Duration) {
+    pub(in crate::membership) fn defer(&mut self, until: Duration) {
         self.deferred_until = until;
     }
 
-    pub(in crate::core::membership) fn resume_by(&mut self, at: Duration) {
+    pub(in crate::membership) fn resume_by(&mut self, at: Duration) {
         self.deferred_until = self.deferred_until.min(at);
     }
 
     /// Schedules an announcement for `at`, or as soon after it as the rate limit allows.
-    pub(in crate::core::membership) fn want(&mut self, at: Duration) {
+    pub(in crate::membership) fn want(&mut self, at: Duration) {
         self.wanted_at = Some(self.wanted_at.map_or(at, |wanted| wanted.min(at)));
     }
 
     /// Returns when the next announcement or renewal is due.
-    pub(in crate::core::membership) fn next_due(&self) -> Duration {
+    pub(in crate::membership) fn next_due(&self) -> Duration {
         let renewal = self.renewal_at.map(|at| at.max(self.held_until));
         renewal.map_or(self.announcement_at(), |at| at.min(self.announcement_at()))
     }
@@ -141,24 +141,24 @@ impl AnnounceSchedule {
     }
 
     /// Returns whether an announcement is due.
-    pub(in crate::core::membership) fn is_due(&self, now: Now) -> bool {
+    pub(in crate::membership) fn is_due(&self, now: Now) -> bool {
         now.mono >= self.announcement_at()
     }
 
     /// Returns whether a change must be signed for queries before it can be broadcast.
-    pub(in crate::core::membership) fn is_renewal_due(&self, now: Now) -> bool {
+    pub(in crate::membership) fn is_renewal_due(&self, now: Now) -> bool {
         self.renewal_at.is_some_and(|at| now.mono >= at.max(self.held_until))
     }
 
     /// Records that pending changes were signed.
-    pub(in crate::core::membership) fn renewed(&mut self) {
+    pub(in crate::membership) fn renewed(&mut self) {
         self.renewal_at = None;
     }
 
     /// Records an announcement whose successor is due within `interval`. `was_sent` is whether it
     /// went to any neighbour. The jitter comes from `seed`, and keeps nodes that start together out
     /// of step.
-    pub(in crate::core::membership) fn announced(
+    pub(in crate::membership) fn announced(
         &mut self,
         interval: Duration,
         seed: u64,

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use crate::core::membership::{Now, Outbox, Output};
+use crate::membership::{Now, Outbox, Output};
 
 /// How far beyond the start of a run sequence numbers are reserved on disk. Origin: stored
 /// reservations are this far ahead of the clock, which [`floor_without_record`] relies on.
@@ -21,36 +21,36 @@ const MIN_RESERVATION: u64 = 1000;
 /// Returns the sequence floor to use if the stored reservation is missing or was restored from a
 /// backup. It is as far ahead of the clock as an earlier reservation can be, so peers accept the
 /// first announcement.
-pub(crate) fn floor_without_record(unix: Duration) -> u64 {
+pub fn floor_without_record(unix: Duration) -> u64 {
     millis(unix.saturating_add(RESERVE_AHEAD))
 }
 
 /// A sequence number that keeps increasing across restarts and clock steps.
 #[derive(Debug)]
-pub(in crate::core::membership) struct Seq {
+pub(in crate::membership) struct Seq {
     pub(super) last: u64,
     reserved: u64,
-    /// The monotonic time until which the numbers follow the clock; at first, that of the first
-    /// number.
+    /// Until this monotonic time, each number is at least the Unix time in milliseconds; later
+    /// numbers only count up. The first number sets it, and [`Self::follow_clock`] extends it.
     follows_until: Option<Duration>,
 }
 
 impl Seq {
     /// Continues above `floor`, the highest number that an earlier run may have used.
-    pub(in crate::core::membership) fn new(floor: u64) -> Self {
+    pub(in crate::membership) fn new(floor: u64) -> Self {
         Self { last: floor, reserved: floor, follows_until: None }
     }
 
     /// Follows the clock until it has passed the numbers of a restored copy of this node, which
     /// begin at [`floor_without_record`].
-    pub(in crate::core::membership) fn follow_clock(&mut self, now: Duration) {
+    pub(in crate::membership) fn follow_clock(&mut self, now: Duration) {
         self.follows_until = Some(now + RESERVE_AHEAD + Duration::from_millis(MIN_RESERVATION));
     }
 
     /// Returns the next number: the last one plus one, or the time up to which the numbers follow
     /// the clock, in Unix milliseconds, if that is higher. That time is derived from the current
     /// one, so it moves when a wrong clock is corrected.
-    pub(in crate::core::membership) fn next(&mut self, now: Now, out: &mut Outbox) -> u64 {
+    pub(in crate::membership) fn next(&mut self, now: Now, out: &mut Outbox) -> u64 {
         let elapsed = now.mono.saturating_sub(*self.follows_until.get_or_insert(now.mono));
         let start = now.unix.saturating_sub(elapsed);
         self.last = millis(start).max(self.last.saturating_add(1));

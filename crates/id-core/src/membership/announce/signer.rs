@@ -8,7 +8,7 @@ use id_proto::{
 };
 
 use super::OwnFacts;
-use crate::core::{failure_detector::FailureTimeout, membership::Now};
+use crate::{failure_detector::FailureTimeout, membership::Now};
 
 /// The contents of the next announcement that depend on its topic.
 #[derive(Debug, Clone, Copy)]

@@ -3,33 +3,29 @@
 use id_proto::{IdPrefix, NetworkTag, Watchers, iroh_base::PublicKey};
 
 use super::{Announcer, jitter};
-use crate::core::membership::{
+use crate::membership::{
     Now, Table,
     liveness::{challenges::STAGE_STEPS, watch_graph::WatchGraph},
 };
 
 impl Announcer {
-    pub(in crate::core::membership) fn named(&self, tag: NetworkTag) -> Option<Watchers> {
+    pub(in crate::membership) fn named(&self, tag: NetworkTag) -> Option<Watchers> {
         self.in_topic(tag).named
     }
 
     /// Returns whether an announcement in any topic names `peer` as a watcher.
-    pub(in crate::core::membership) fn has_named(&self, peer: &PublicKey) -> bool {
+    pub(in crate::membership) fn has_named(&self, peer: &PublicKey) -> bool {
         self.per_topic.iter().any(|it| it.named.is_some_and(|named| named.contains(peer)))
     }
 
     /// Sets the watchers that the next announcement in a topic names.
-    pub(in crate::core::membership) fn set_watchers(
-        &mut self,
-        tag: NetworkTag,
-        watchers: Watchers,
-    ) {
+    pub(in crate::membership) fn set_watchers(&mut self, tag: NetworkTag, watchers: Watchers) {
         if let Some(named) = self.in_topic_mut(tag).and_then(|it| it.fields.watchers.as_mut()) {
             *named = watchers;
         }
     }
 
-    pub(in crate::core::membership) fn set_all_watchers(&mut self, watchers: Watchers) {
+    pub(in crate::membership) fn set_all_watchers(&mut self, watchers: Watchers) {
         self.per_topic
             .iter_mut()
             .flat_map(|it| &mut it.fields.watchers)
@@ -39,7 +35,7 @@ impl Announcer {
     /// Chooses the watchers for the next announcement in a topic, among the neighbours that are
     /// `heard` there. If it `may_announce`, the node does so at once if they at least double its
     /// component of the watch graph, and soon if a named watcher is alive but no longer heard.
-    pub(in crate::core::membership) fn name_watchers(
+    pub(in crate::membership) fn name_watchers(
         &mut self,
         tag: NetworkTag,
         graph: &WatchGraph,

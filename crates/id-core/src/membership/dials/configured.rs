@@ -5,32 +5,32 @@ use std::{collections::BTreeSet, sync::Arc};
 use id_proto::iroh_base::PublicKey;
 
 #[derive(Debug, Clone, Default)]
-pub(in crate::core::membership) struct ConfiguredPeers {
+pub(in crate::membership) struct ConfiguredPeers {
     /// Shared with views.
     peers: Arc<BTreeSet<PublicKey>>,
     elsewhere: BTreeSet<PublicKey>,
 }
 
 impl ConfiguredPeers {
-    pub(in crate::core::membership) fn new(peers: BTreeSet<PublicKey>) -> Self {
+    pub(in crate::membership) fn new(peers: BTreeSet<PublicKey>) -> Self {
         Self { peers: Arc::new(peers), elsewhere: BTreeSet::new() }
     }
 
-    pub(in crate::core::membership) fn iter(&self) -> impl Iterator<Item = &PublicKey> {
+    pub(in crate::membership) fn iter(&self) -> impl Iterator<Item = &PublicKey> {
         self.peers.iter()
     }
 
-    pub(in crate::core::membership) fn contains(&self, peer: &PublicKey) -> bool {
+    pub(in crate::membership) fn contains(&self, peer: &PublicKey) -> bool {
         self.peers.contains(peer)
     }
 
     /// Returns the configured peers that answer from another network.
-    pub(in crate::core::membership) fn elsewhere(&self) -> &BTreeSet<PublicKey> {
+    pub(in crate::membership) fn elsewhere(&self) -> &BTreeSet<PublicKey> {
         &self.elsewhere
     }
 
     /// Replaces the peers. Returns the dropped ones, or `None` if the set is unchanged.
-    pub(in crate::core::membership) fn replace(
+    pub(in crate::membership) fn replace(
         &mut self,
         peers: BTreeSet<PublicKey>,
     ) -> Option<BTreeSet<PublicKey>> {
@@ -41,7 +41,7 @@ impl ConfiguredPeers {
 
     /// Records a dial result. Returns whether [`Self::elsewhere`] changed; a dial without a
     /// response never changes it.
-    pub(in crate::core::membership) fn on_dial(
+    pub(in crate::membership) fn on_dial(
         &mut self,
         peer: PublicKey,
         is_elsewhere: bool,

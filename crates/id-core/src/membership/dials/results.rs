@@ -2,23 +2,22 @@
 
 use std::time::Duration;
 
-use id_client::FailKind;
 use id_proto::{
-    NetworkTag,
+    FailKind, NetworkTag,
     iroh_base::{EndpointAddr, PublicKey},
 };
 
 use super::DialReason;
-use crate::core::membership::{
+use crate::membership::{
     Budget, Membership, Moment, Now, Output, Removal,
     event::{ProbeResult, Provenance},
     peers::Evidence,
     table::{DialEnd, Dialled},
 };
-use crate::core::scale::may_vanish_together;
+use crate::scale::may_vanish_together;
 
 impl Membership {
-    pub(in crate::core::membership) fn on_probed(
+    pub(in crate::membership) fn on_probed(
         &mut self,
         tag: NetworkTag,
         peer: PublicKey,
@@ -103,7 +102,7 @@ impl Membership {
     }
 
     /// Records that the peer answered a dial.
-    pub(in crate::core::membership) fn mark_verified(&mut self, peer: PublicKey, now: Now) {
+    pub(in crate::membership) fn mark_verified(&mut self, peer: PublicKey, now: Now) {
         self.verifier.on_answered(&peer, &mut self.table);
         self.table.update(&peer, |entry| {
             if entry.verified.replace(now.mono).is_none() {

@@ -11,11 +11,11 @@ use std::{sync::Arc, time::Duration};
 use id_proto::iroh_base::PublicKey;
 
 use self::sample::Sample;
-use crate::core::membership::{Entry, Moment, Table};
+use crate::membership::{Entry, Moment, Table};
 
 /// Delay before a new peer may be verified. Origin: a guess; peers arrive in batches, and some
 /// leave at once.
-pub(in crate::core::membership) const VERIFY_AFTER: Duration = Duration::from_secs(1);
+pub(in crate::membership) const VERIFY_AFTER: Duration = Duration::from_secs(1);
 /// Delay before a failed verification is retried. Origin: a guess; a peer that cannot be dialled
 /// stays listed while it announces itself.
 const VERIFY_RETRY_DELAY: Duration = Duration::from_secs(600);
@@ -28,10 +28,10 @@ const IDLE_SLOWDOWN: u32 = 60;
 const SETTLED_SLOWDOWN: u32 = 600;
 /// The number of verified peers from which verification slows down. Origin: an isolated node dials
 /// this many verified peers at once.
-pub(in crate::core::membership) const ENOUGH_VERIFIED: usize = 8;
+pub(in crate::membership) const ENOUGH_VERIFIED: usize = 8;
 
 #[derive(Debug)]
-pub(in crate::core::membership) struct Verifier {
+pub(in crate::membership) struct Verifier {
     /// The minimum gap between dials; `None` disables verification.
     gap: Option<Duration>,
     /// The time of the next dial if the table is nearly full, which makes verification urgent.
@@ -47,11 +47,7 @@ pub(in crate::core::membership) struct Verifier {
 
 impl Verifier {
     /// Other nodes must not know `seed`.
-    pub(in crate::core::membership) fn new(
-        gap: Option<Duration>,
-        seed: [u8; 32],
-        now: Duration,
-    ) -> Self {
+    pub(in crate::membership) fn new(gap: Option<Duration>, seed: [u8; 32], now: Duration) -> Self {
         Self {
             gap,
             earliest: now,
@@ -64,12 +60,12 @@ impl Verifier {
 
     /// Postpones the dials that are not urgent until `from`, plus the fraction `jitter` (in 0..1)
     /// of their gap.
-    pub(in crate::core::membership) fn postpone(&mut self, from: Duration, jitter: f64) {
+    pub(in crate::membership) fn postpone(&mut self, from: Duration, jitter: f64) {
         self.held_until = from + (self.gap.unwrap_or_default() * IDLE_SLOWDOWN).mul_f64(jitter);
     }
 
     /// Returns the time of the next dial, if verification is enabled and any peer is unverified.
-    pub(in crate::core::membership) fn due(&self, table: &Table) -> Option<Duration> {
+    pub(in crate::membership) fn due(&self, table: &Table) -> Option<Duration> {
         let gap = self.gap?;
         let due = match table.is_nearly_full() {
             true => self.earliest,
@@ -84,7 +80,7 @@ impl Verifier {
     }
 
     /// Returns the peer to verify now, and postpones its next turn. `may_dial` filters introducers.
-    pub(in crate::core::membership) fn poll(
+    pub(in crate::membership) fn poll(
         &mut self,
         table: &mut Table,
         may_dial: impl Fn(&PublicKey) -> bool,
@@ -108,7 +104,7 @@ impl Verifier {
     }
 
     /// Records that the peer has answered a dial.
-    pub(in crate::core::membership) fn on_answered(&mut self, peer: &PublicKey, table: &mut Table) {
+    pub(in crate::membership) fn on_answered(&mut self, peer: &PublicKey, table: &mut Table) {
         self.sample.on_answered(peer);
         table.set_estimate(self.sample.estimate());
     }

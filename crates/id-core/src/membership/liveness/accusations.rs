@@ -9,7 +9,7 @@ use super::{
     challenges::{STAGE_STEPS, Stage},
     suspicions::Accusation,
 };
-use crate::core::{
+use crate::{
     AccessList,
     membership::{
         Budget, Budgets, Moment, Participation, Refusal, Table, event::Provenance,
@@ -19,7 +19,7 @@ use crate::core::{
 
 impl Liveness {
     /// Suspects the peer, and tells the network.
-    pub(in crate::core::membership) fn accuse(&mut self, peer: PublicKey, cx: &mut Situation<'_>) {
+    pub(in crate::membership) fn accuse(&mut self, peer: PublicKey, cx: &mut Situation<'_>) {
         let entry =
             cx.table.get(&peer).filter(|entry| entry.participation >= Participation::Refuting);
         // Skip a suspicion that adds nothing: a hub has hundreds of neighbours, and each of their
@@ -44,7 +44,7 @@ impl Liveness {
     }
 
     /// Judges another node's suspicion of a third, which the neighbour `from` has delivered.
-    pub(in crate::core::membership) fn on_suspicion(
+    pub(in crate::membership) fn on_suspicion(
         &mut self,
         suspicion: UnverifiedSuspicion,
         from: PublicKey,
@@ -100,7 +100,7 @@ impl Liveness {
     }
 
     /// Judges the retraction of another node's suspicion.
-    pub(in crate::core::membership) fn on_retraction(
+    pub(in crate::membership) fn on_retraction(
         &mut self,
         retraction: UnverifiedRetraction,
         from: PublicKey,
@@ -117,7 +117,7 @@ impl Liveness {
 
     /// Withdraws the suspicions that denied nodes have raised. A revoked node suspects the members
     /// that disconnect it, although they are alive.
-    pub(in crate::core::membership) fn void_denied_suspicions(
+    pub(in crate::membership) fn void_denied_suspicions(
         &mut self,
         access: &AccessList,
         cx: &mut Situation<'_>,
@@ -141,7 +141,7 @@ impl Liveness {
     ///
     /// A neighbour recalls a peer that it has removed. This node only challenges the peer, and the
     /// peer's response to the recall ends that challenge.
-    pub(in crate::core::membership) fn on_recall(
+    pub(in crate::membership) fn on_recall(
         &mut self,
         Recall { by, peer, known_seq }: Recall,
         signed: UnverifiedRetraction,
@@ -167,16 +167,12 @@ impl Liveness {
     }
 
     /// Returns whether an accuser of the peer claims to know its announcement `seq`.
-    pub(in crate::core::membership) fn is_known_to_accuser(
-        &self,
-        peer: &PublicKey,
-        seq: u64,
-    ) -> bool {
+    pub(in crate::membership) fn is_known_to_accuser(&self, peer: &PublicKey, seq: u64) -> bool {
         self.suspicions.covers(peer, seq)
     }
 
     /// Challenges a peer from `stage` on, unless it responds to another node's broadcast first.
-    pub(in crate::core::membership) fn await_response(
+    pub(in crate::membership) fn await_response(
         &mut self,
         peer: PublicKey,
         seq: u64,
@@ -189,7 +185,7 @@ impl Liveness {
 
     /// Handles evidence that the peer was alive at `at`. Returns whether it is now free of
     /// suspicion.
-    pub(in crate::core::membership) fn on_alive(
+    pub(in crate::membership) fn on_alive(
         &mut self,
         peer: PublicKey,
         at: Duration,
@@ -217,7 +213,7 @@ impl Liveness {
     }
 
     /// Removes the suspects whose time is up.
-    pub(in crate::core::membership) fn resolve_suspicions(&mut self, cx: &mut Situation<'_>) {
+    pub(in crate::membership) fn resolve_suspicions(&mut self, cx: &mut Situation<'_>) {
         let expired = self.suspicions.expired(cx.table.len(), self.detector.health(), cx.now);
         let is_mass = self.suspicions.n_suspects() >= cx.table.len().div_ceil(10).max(2);
         if let Some(first) = expired.first().filter(|_| is_mass) {

@@ -20,16 +20,16 @@ use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-pub(in crate::core::membership) use self::scan::Scope;
+pub(in crate::membership) use self::scan::Scope;
 use super::{Decision, Liveness, RECOVERY_STEPS, Situation};
-use crate::core::{
+use crate::{
     Bucket, Rate,
     membership::{Budget, Moment, Participation, table::tombstones::MAX_DEPARTED},
 };
 
 /// The time that a peer has to respond to a recall or a dial, in steps. Origin: a ping may stay
 /// unanswered for the same time.
-pub(in crate::core::membership) const STAGE_STEPS: u32 = 2;
+pub(in crate::membership) const STAGE_STEPS: u32 = 2;
 
 /// The time, in stages, for which a recalled peer that is not in the table is not recalled again.
 const REMOVED_STAGES: u32 = 4;
@@ -54,7 +54,7 @@ const CHALLENGES_PER_PASS_GAP: u32 = 256;
 
 /// The next action of a challenge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core::membership) enum Stage {
+pub(in crate::membership) enum Stage {
     /// Wait for this node's turn, which each scan recomputes, and then recall.
     Turn,
     Recall,
@@ -135,7 +135,8 @@ impl Challenges {
         self.open.is_empty()
     }
 
-    /// Returns whether a recall of the peer is unanswered.
+    /// Returns whether this node has requested a new announcement from the peer, and still waits
+    /// for it.
     pub(super) fn awaits(&self, peer: &PublicKey) -> bool {
         self.open.get(peer).is_some_and(|it| matches!(it.stage, Stage::Dial | Stage::Accuse))
     }
@@ -202,12 +203,13 @@ impl Challenges {
         self.on_change();
     }
 
-    fn next_pass(&self) -> Option<Duration> {
+    /// Returns when the next open challenge advances to another stage.
+    fn next_stage_due(&self) -> Option<Duration> {
         self.next.map(|next| next.max(self.pass_at))
     }
 
     pub(super) fn due(&self) -> Option<Duration> {
-        self.next_pass().into_iter().chain(self.scan_due()).min()
+        self.next_stage_due().into_iter().chain(self.scan_due()).min()
     }
 }
 
@@ -229,11 +231,11 @@ impl Liveness {
     }
 
     /// Advances the challenges that are due.
-    pub(in crate::core::membership) fn run_challenges(&mut self, cx: &mut Situation<'_>) {
+    pub(in crate::membership) fn run_challenges(&mut self, cx: &mut Situation<'_>) {
         if cx.now < self.health().overloaded_until() {
             return;
         }
-        if self.challenges.next_pass().is_none_or(|next| cx.now < next) {
+        if self.challenges.next_stage_due().is_none_or(|next| cx.now < next) {
             return;
         }
         let due = self.challenges.open.iter().filter(|(_, it)| cx.now >= it.due);

@@ -9,7 +9,7 @@ use id_proto::iroh_base::PublicKey;
 
 /// Each key is in at most one lane, and no lane is empty.
 #[derive(Debug)]
-pub(in crate::core::membership) struct Lanes<L, K = PublicKey> {
+pub(in crate::membership) struct Lanes<L, K = PublicKey> {
     places: BTreeMap<K, (L, Duration)>,
     lanes: BTreeMap<L, BTreeSet<(Duration, K)>>,
 }
@@ -22,13 +22,13 @@ impl<L, K> Default for Lanes<L, K> {
 
 impl<L: Ord + Copy, K: Ord + Copy> Lanes<L, K> {
     /// Adds or moves a key.
-    pub(in crate::core::membership) fn insert(&mut self, key: K, lane: L, due: Duration) {
+    pub(in crate::membership) fn insert(&mut self, key: K, lane: L, due: Duration) {
         self.remove(&key);
         self.places.insert(key, (lane, due));
         self.lanes.entry(lane).or_default().insert((due, key));
     }
 
-    pub(in crate::core::membership) fn remove(&mut self, key: &K) {
+    pub(in crate::membership) fn remove(&mut self, key: &K) {
         let Some((lane, due)) = self.places.remove(key) else { return };
         let queue = self.lanes.entry(lane).or_default();
         if queue.remove(&(due, *key)) && queue.is_empty() {
@@ -37,17 +37,17 @@ impl<L: Ord + Copy, K: Ord + Copy> Lanes<L, K> {
     }
 
     /// Returns the lane and the due time of each key.
-    pub(in crate::core::membership) fn places(&self) -> &BTreeMap<K, (L, Duration)> {
+    pub(in crate::membership) fn places(&self) -> &BTreeMap<K, (L, Duration)> {
         &self.places
     }
 
     /// Returns the first key of each lane.
-    pub(in crate::core::membership) fn heads(&self) -> impl Iterator<Item = (Duration, L, K)> {
+    pub(in crate::membership) fn heads(&self) -> impl Iterator<Item = (Duration, L, K)> {
         self.lanes.iter().filter_map(|(lane, all)| all.first().map(|it| (it.0, *lane, it.1)))
     }
 
     /// Returns the keys of a lane, by due time.
-    pub(in crate::core::membership) fn lane(&self, lane: L) -> impl Iterator<Item = (Duration, K)> {
+    pub(in crate::membership) fn lane(&self, lane: L) -> impl Iterator<Item = (Duration, K)> {
         self.lanes.get(&lane).into_iter().flatten().copied()
     }
 }

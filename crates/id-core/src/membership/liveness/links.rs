@@ -5,30 +5,30 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Decision, Liveness, Situation};
-use crate::core::{
+use crate::{
     failure_detector::{Findings, LinkCounters},
     membership::neighbours::Silence,
 };
 
 /// How long a node may still list long-dead peers after a pause or an isolation, in steps. Origin:
 /// this covers the hold in which the node removes no peer, plus the longest suspicion timeout.
-pub(in crate::core::membership) const RECOVERY_STEPS: u32 = 40;
+pub(in crate::membership) const RECOVERY_STEPS: u32 = 40;
 
 impl Liveness {
     /// Records that this node has not run for `length`.
-    pub(in crate::core::membership) fn on_stall(&mut self, length: Duration, now: Duration) {
+    pub(in crate::membership) fn on_stall(&mut self, length: Duration, now: Duration) {
         self.detector.on_stall(length, now);
         self.stall = now.saturating_sub(length)..now + self.timeout().poll_interval();
     }
 
     /// Returns the earliest time at which a message that is read `now` may have arrived. It may have
     /// waited in a buffer while this node was paused.
-    pub(in crate::core::membership) fn arrival(&self, now: Duration) -> Duration {
+    pub(in crate::membership) fn arrival(&self, now: Duration) -> Duration {
         if self.stall.contains(&now) { self.stall.start } else { now }
     }
 
     /// Runs the failure detector on the counters of all links.
-    pub(in crate::core::membership) fn poll_links(
+    pub(in crate::membership) fn poll_links(
         &mut self,
         links: &[(PublicKey, LinkCounters)],
         cx: &mut Situation<'_>,
@@ -42,7 +42,7 @@ impl Liveness {
     }
 
     /// Records which neighbours are silent, and closes the links that are dead.
-    pub(in crate::core::membership) fn mark_links(
+    pub(in crate::membership) fn mark_links(
         &mut self,
         findings: &Findings,
         cx: &mut Situation<'_>,
@@ -71,7 +71,7 @@ impl Liveness {
 
     /// Retracts the suspicions of the neighbours that have `recovered`, suspects the silent ones, and
     /// closes the dead links of live ones.
-    pub(in crate::core::membership) fn review_links(
+    pub(in crate::membership) fn review_links(
         &mut self,
         recovered: &[PublicKey],
         cx: &mut Situation<'_>,
@@ -95,11 +95,7 @@ impl Liveness {
     /// Handles a neighbour's last connection, which has ended without a `Disconnect`: the neighbour
     /// has exited or lost its path. After a fault of this node, the neighbour may instead have closed
     /// the connection because this node was silent.
-    pub(in crate::core::membership) fn on_link_lost(
-        &mut self,
-        peer: PublicKey,
-        cx: &mut Situation<'_>,
-    ) {
+    pub(in crate::membership) fn on_link_lost(&mut self, peer: PublicKey, cx: &mut Situation<'_>) {
         let timeout = self.timeout_of(&peer, cx.table);
         if cx.neighbours.on_silent(peer, timeout, cx.now) == Silence::Suspect {
             self.accuse(peer, cx);

@@ -1,11 +1,11 @@
 //! The open suspicions and their timers. As in Lifeguard, independent confirmations shorten the
-//! timeout, and poor local health extends it. See [`crate::core::membership::liveness`].
+//! timeout, and poor local health extends it. See [`crate::membership::liveness`].
 
 use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-use crate::core::{
+use crate::{
     failure_detector::{FailureTimeout, LocalHealth, MAX_DELAY_STEPS, PeakDelay},
     make_room,
 };

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use id_proto::{IdPrefix, Watchers};
 
 /// The components of the graph, without the links that this node names itself.
-pub(in crate::core::membership) struct WatchGraph {
+pub(in crate::membership) struct WatchGraph {
     me: IdPrefix,
     /// Sorted. Nodes with the same prefix are one vertex.
     vertices: Vec<IdPrefix>,
@@ -19,7 +19,7 @@ pub(in crate::core::membership) struct WatchGraph {
 }
 
 impl WatchGraph {
-    pub(in crate::core::membership) fn new(me: IdPrefix, peers: &[(IdPrefix, Watchers)]) -> Self {
+    pub(in crate::membership) fn new(me: IdPrefix, peers: &[(IdPrefix, Watchers)]) -> Self {
         let mut vertices: Vec<_> = peers.iter().map(|it| it.0).chain([me]).collect();
         vertices.sort();
         vertices.dedup();
@@ -39,7 +39,7 @@ impl WatchGraph {
         Some(at)
     }
 
-    pub(in crate::core::membership) fn link(&mut self, a: IdPrefix, b: IdPrefix) {
+    pub(in crate::membership) fn link(&mut self, a: IdPrefix, b: IdPrefix) {
         if let Some((a, b)) = self.component(a).zip(self.component(b)).filter(|(a, b)| a != b) {
             let (small, large) = if self.sizes[a] < self.sizes[b] { (a, b) } else { (b, a) };
             self.parents[small] = large;
@@ -47,22 +47,22 @@ impl WatchGraph {
         }
     }
 
-    pub(in crate::core::membership) fn contains(&self, peer: IdPrefix) -> bool {
+    pub(in crate::membership) fn contains(&self, peer: IdPrefix) -> bool {
         self.component(peer).is_some()
     }
 
-    pub(in crate::core::membership) fn is_connected(&self, peer: IdPrefix) -> bool {
+    pub(in crate::membership) fn is_connected(&self, peer: IdPrefix) -> bool {
         self.component(peer) == self.component(self.me)
     }
 
     /// Returns the size of this node's component if it names `watchers`.
-    pub(in crate::core::membership) fn reach(&self, watchers: Watchers) -> usize {
+    pub(in crate::membership) fn reach(&self, watchers: Watchers) -> usize {
         let components = watchers.iter().chain([self.me]).filter_map(|it| self.component(it));
         components.collect::<BTreeSet<_>>().into_iter().map(|root| self.sizes[root]).sum()
     }
 
     /// Returns the watchers with the largest reach. Among equals, later `candidates` win.
-    pub(in crate::core::membership) fn choose(&self, candidates: &[IdPrefix]) -> Watchers {
+    pub(in crate::membership) fn choose(&self, candidates: &[IdPrefix]) -> Watchers {
         let extend = |chosen: Watchers| {
             let others = candidates.iter().filter(|it| chosen.iter().all(|named| named != **it));
             let options = others.map(|it| chosen.iter().chain([*it]).collect());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Evidence, Peers, RecordState, wait::DISPUTED_REUNION_TIME};
-use crate::core::{
+use crate::{
     failure_detector::{FailureDetector, FailureTimeout},
     membership::{Moment, Now, Outbox, Table},
 };
@@ -31,44 +31,44 @@ pub(super) struct Join {
 }
 
 impl Peers {
-    pub(in crate::core::membership) fn has_synced(&self) -> bool {
+    pub(in crate::membership) fn has_synced(&self) -> bool {
         self.join.has_synced
     }
 
-    pub(in crate::core::membership) fn has_ever_synced(&self) -> bool {
+    pub(in crate::membership) fn has_ever_synced(&self) -> bool {
         self.join.has_ever_synced
     }
 
     /// Returns whether a table has arrived, and no other is needed to complete the join.
-    pub(in crate::core::membership) fn has_joined(&self) -> bool {
+    pub(in crate::membership) fn has_joined(&self) -> bool {
         self.join.has_synced && !self.join.is_pending
     }
 
     /// Returns whether the node has never had a peer in this private network. Its saved peers, if
     /// any, are then those that its sponsor has listed.
-    pub(in crate::core::membership) fn is_first_run(&self) -> bool {
+    pub(in crate::membership) fn is_first_run(&self) -> bool {
         let n_known = self.count(|it| it.is_departed() || it == RecordState::Undecided);
         self.is_private && n_known == 0 && !self.join.has_ever_synced
     }
 
     /// Returns the number of peers of the last run about which there is no evidence yet.
-    pub(in crate::core::membership) fn n_undecided(&self) -> usize {
+    pub(in crate::membership) fn n_undecided(&self) -> usize {
         self.count(|it| it == RecordState::Undecided)
     }
 
     /// Records whether the join still waits for candidates. Returns whether that has changed.
-    pub(in crate::core::membership) fn set_join_pending(&mut self, is_pending: bool) -> bool {
+    pub(in crate::membership) fn set_join_pending(&mut self, is_pending: bool) -> bool {
         std::mem::replace(&mut self.join.is_pending, is_pending) != is_pending
     }
 
     /// Returns when [`Self::on_isolated`] next has work to do.
-    pub(in crate::core::membership) fn isolation_due(&self) -> Option<Duration> {
+    pub(in crate::membership) fn isolation_due(&self) -> Option<Duration> {
         self.join.isolated.map(|(_, check_at)| check_at)
     }
 
     /// Records that the node is isolated, and marks silent peers as out of reach when that is due.
     /// The delay is the suspicion timeout that would apply if all peers were suspected at once.
-    pub(in crate::core::membership) fn on_isolated(
+    pub(in crate::membership) fn on_isolated(
         &mut self,
         table: &Table,
         detector: &FailureDetector,
@@ -111,7 +111,7 @@ impl Peers {
     }
 
     /// Ends the isolation. Returns whether there was one.
-    pub(in crate::core::membership) fn end_isolation(&mut self, now: Duration) -> bool {
+    pub(in crate::membership) fn end_isolation(&mut self, now: Duration) -> bool {
         if self.join.isolated.take().is_none() {
             return false;
         }
@@ -126,7 +126,7 @@ impl Peers {
     }
 
     /// Records that a neighbour's table was read. Returns whether it is the first since isolation.
-    pub(in crate::core::membership) fn on_synced(&mut self, now: Duration) -> bool {
+    pub(in crate::membership) fn on_synced(&mut self, now: Duration) -> bool {
         self.join.has_ever_synced = true;
         if std::mem::replace(&mut self.join.has_synced, true) {
             return false;
@@ -145,12 +145,9 @@ impl Peers {
         true
     }
 
-    /// Records that a neighbour lists the peer. Returns whether that prolongs the wait for it.
-    pub(in crate::core::membership) fn on_mention(
-        &mut self,
-        peer: &PublicKey,
-        now: Duration,
-    ) -> bool {
+    /// Records that a neighbour lists the peer. Returns `true` if this node awaits the peer, and
+    /// now waits longer.
+    pub(in crate::membership) fn on_mention(&mut self, peer: &PublicKey, now: Duration) -> bool {
         self.move_wait(peer, Evidence::Mention, now)
     }
 

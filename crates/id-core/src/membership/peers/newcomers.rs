@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-use crate::core::membership::Entry;
+use crate::membership::Entry;
 
 /// How long a crashed peer may seem alive after its successor has joined. Origin: neighbours
 /// suspect it within 3 s.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Evidence, Peers, RecordState};
-use crate::core::scale::LARGE;
+use crate::scale::LARGE;
 
 /// The delay before the first recalls. Origin: peers that are about to return have done so by then.
 const FIRST_DELAY: Duration = Duration::from_secs(2);
@@ -90,7 +90,7 @@ impl Peers {
     }
 
     /// Records another node's recall. The response is a broadcast, and serves this node too.
-    pub(in crate::core::membership) fn on_recall(
+    pub(in crate::membership) fn on_recall(
         &mut self,
         peer: &PublicKey,
         is_large: bool,
@@ -102,13 +102,13 @@ impl Peers {
     }
 
     /// Returns when [`Self::take_recalls`] has work to do.
-    pub(in crate::core::membership) fn recalls_due(&self) -> Option<Duration> {
+    pub(in crate::membership) fn recalls_due(&self) -> Option<Duration> {
         self.rounds.next
     }
 
     /// Returns the lost peers to recall now, each with the sequence number of its last
     /// announcement. The table has `n_listed` peers, and `jitter` in 0..1 keeps nodes out of step.
-    pub(in crate::core::membership) fn take_recalls(
+    pub(in crate::membership) fn take_recalls(
         &mut self,
         n_listed: usize,
         is_large: bool,

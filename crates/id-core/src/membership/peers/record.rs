@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::{PeerState, SignedLeave};
+use id_proto::{Peer, PeerState, SignedLeave};
 
 use super::{
     recalls::Recalls,
@@ -10,14 +10,11 @@ use super::{
     rules::{Evidence, RecordState},
     wait::Wait,
 };
-use crate::core::{
-    Peer,
-    membership::{Entry, Moment, Now},
-};
+use crate::membership::{Entry, Moment, Now};
 
 /// What this node knows about a peer, beyond its entry in the table.
 #[derive(Debug, Clone)]
-pub(in crate::core::membership) struct Record {
+pub(in crate::membership) struct Record {
     state: RecordState,
     /// The peer's entry in the table, or the last one.
     entry: Arc<Entry>,
@@ -136,11 +133,11 @@ impl Record {
         Self { doubted_at: self.doubted_at, wait: self.wait, ..blank }
     }
 
-    pub(in crate::core::membership) fn state(&self) -> RecordState {
+    pub(in crate::membership) fn state(&self) -> RecordState {
         self.state
     }
 
-    pub(in crate::core::membership) fn entry(&self) -> &Arc<Entry> {
+    pub(in crate::membership) fn entry(&self) -> &Arc<Entry> {
         &self.entry
     }
 
@@ -148,7 +145,7 @@ impl Record {
         self.since
     }
 
-    pub(in crate::core::membership) fn doubted_at(&self) -> Option<Moment> {
+    pub(in crate::membership) fn doubted_at(&self) -> Option<Moment> {
         self.doubted_at
     }
 
@@ -160,12 +157,12 @@ impl Record {
         self.wait
     }
 
-    pub(in crate::core::membership) fn redial(&self) -> Option<&Redial> {
+    pub(in crate::membership) fn redial(&self) -> Option<&Redial> {
         self.redial.as_ref()
     }
 
     /// Returns the redials of a peer that has vanished without a leave.
-    pub(in crate::core::membership) fn search(&self) -> Option<&Redial> {
+    pub(in crate::membership) fn search(&self) -> Option<&Redial> {
         self.redial().filter(|_| self.leave.is_none())
     }
 
@@ -174,7 +171,7 @@ impl Record {
     }
 
     /// Returns the peer if it is gone or retired.
-    pub(in crate::core::membership) fn absent(&self) -> Option<GonePeer<'_>> {
+    pub(in crate::membership) fn absent(&self) -> Option<GonePeer<'_>> {
         let state = self.state.shown().filter(|it| !it.is_present())?;
         Some(GonePeer { entry: &self.entry, state, since: self.since, seen: self.seen })
     }
@@ -182,7 +179,7 @@ impl Record {
 
 /// A peer that is not present.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct GonePeer<'a> {
+pub struct GonePeer<'a> {
     pub(crate) entry: &'a Arc<Entry>,
     pub(crate) state: PeerState,
     /// When this node noticed that the peer was gone.
@@ -193,7 +190,7 @@ pub(crate) struct GonePeer<'a> {
 
 impl GonePeer<'_> {
     /// Returns the peer as applications see it.
-    pub(crate) fn shown(self, now: Now) -> Peer {
+    pub fn shown(self, now: Now) -> Peer {
         let since = now.unix.saturating_sub(self.since.age(now.mono));
         self.entry.peer().in_state(self.state, Some(std::time::UNIX_EPOCH + since))
     }

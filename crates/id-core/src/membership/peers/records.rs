@@ -9,12 +9,12 @@ use std::{
 use id_proto::{SignedLeave, iroh_base::PublicKey};
 
 use super::{GonePeer, Record, RecordState, Redial};
-use crate::core::membership::{Entry, Moment, Table};
+use crate::membership::{Entry, Moment, Table};
 
 /// The records by peer. One that [is blank](Record::is_blank) is not stored, so a large table of
 /// healthy peers costs nothing here.
 #[derive(Debug, Clone, Default)]
-pub(in crate::core::membership) struct Records {
+pub(in crate::membership) struct Records {
     map: BTreeMap<PublicKey, Record>,
     index: Index,
 }
@@ -67,22 +67,19 @@ impl Records {
     }
 
     /// Hides the peers whose entries `is_shown` rejects, in a view's copy of the records.
-    pub(in crate::core::membership) fn conceal(
-        self: &mut Arc<Self>,
-        is_shown: impl Fn(&Entry) -> bool,
-    ) {
+    pub(in crate::membership) fn conceal(self: &mut Arc<Self>, is_shown: impl Fn(&Entry) -> bool) {
         let hidden = self.map.iter().filter(|(_, it)| !is_shown(it.entry()));
         for (peer, record) in hidden.map(|(peer, it)| (*peer, it.concealed())).collect::<Vec<_>>() {
             Arc::make_mut(self).store(peer, record);
         }
     }
 
-    pub(in crate::core::membership) fn get(&self, peer: &PublicKey) -> Option<&Record> {
+    pub(in crate::membership) fn get(&self, peer: &PublicKey) -> Option<&Record> {
         self.map.get(peer)
     }
 
     /// Returns the peer's record, if `selects` accepts its state.
-    pub(in crate::core::membership) fn get_if(
+    pub(in crate::membership) fn get_if(
         &self,
         peer: &PublicKey,
         selects: fn(RecordState) -> bool,
@@ -91,13 +88,13 @@ impl Records {
     }
 
     /// Returns the number of stored records whose state `selects` accepts.
-    pub(in crate::core::membership) fn count(&self, selects: fn(RecordState) -> bool) -> usize {
+    pub(in crate::membership) fn count(&self, selects: fn(RecordState) -> bool) -> usize {
         let states = RecordState::ALL.into_iter().filter(|it| selects(*it));
         states.map(|it| self.index.states[it as usize]).sum()
     }
 
     /// Returns the stored records whose state `selects` accepts, by id.
-    pub(in crate::core::membership) fn select(
+    pub(in crate::membership) fn select(
         &self,
         selects: fn(RecordState) -> bool,
     ) -> impl Iterator<Item = &Record> {
@@ -110,7 +107,7 @@ impl Records {
     }
 
     /// Returns the gone or retired peers whose state `selects` accepts, by id.
-    pub(in crate::core::membership) fn absent(
+    pub(in crate::membership) fn absent(
         &self,
         selects: fn(RecordState) -> bool,
     ) -> impl Iterator<Item = GonePeer<'_>> {
@@ -118,9 +115,7 @@ impl Records {
     }
 
     /// Returns each suspect, and since when it is in doubt.
-    pub(in crate::core::membership) fn suspects(
-        &self,
-    ) -> impl Iterator<Item = (&PublicKey, Moment)> {
+    pub(in crate::membership) fn suspects(&self) -> impl Iterator<Item = (&PublicKey, Moment)> {
         let suspects = self.map.iter().filter_map(|(peer, it)| Some((peer, it.doubted_at()?)));
         suspects.take(self.index.suspects)
     }
@@ -131,10 +126,7 @@ impl Records {
     }
 
     /// Returns the peers that have been missing since a restart or an isolation, and may still appear.
-    pub(in crate::core::membership) fn awaited(
-        &self,
-        now: Duration,
-    ) -> impl Iterator<Item = &PublicKey> {
+    pub(in crate::membership) fn awaited(&self, now: Duration) -> impl Iterator<Item = &PublicKey> {
         let is_running = move |it: &Record| it.wait().is_some_and(|it| it.is_running(now));
         self.with_wait().filter(move |(_, it)| is_running(it)).map(|(peer, _)| peer)
     }
@@ -153,7 +145,7 @@ impl Records {
     }
 
     /// Returns the last entries of the peers that vanished without a leave, and are redialled.
-    pub(in crate::core::membership) fn sought(&self) -> impl Iterator<Item = &Arc<Entry>> {
+    pub(in crate::membership) fn sought(&self) -> impl Iterator<Item = &Arc<Entry>> {
         self.redialled().filter(|(it, _)| it.search().is_some()).map(|(it, _)| it.entry())
     }
 
@@ -168,7 +160,7 @@ impl Records {
         self.index.wanted
     }
 
-    pub(in crate::core::membership) fn is_suspect(&self, peer: &PublicKey) -> bool {
+    pub(in crate::membership) fn is_suspect(&self, peer: &PublicKey) -> bool {
         self.index.suspects > 0 && self.get(peer).is_some_and(|it| it.doubted_at().is_some())
     }
 
@@ -176,49 +168,45 @@ impl Records {
         self.index.states[RecordState::OutOfReach as usize]
     }
 
-    pub(in crate::core::membership) fn has_out_of_reach(&self) -> bool {
+    pub(in crate::membership) fn has_out_of_reach(&self) -> bool {
         self.n_out_of_reach() > 0
     }
 
-    pub(in crate::core::membership) fn is_out_of_reach(&self, peer: &PublicKey) -> bool {
+    pub(in crate::membership) fn is_out_of_reach(&self, peer: &PublicKey) -> bool {
         self.has_out_of_reach() && self.get_if(peer, |it| it == RecordState::OutOfReach).is_some()
     }
 
-    pub(in crate::core::membership) fn is_gone(&self, peer: &PublicKey) -> bool {
+    pub(in crate::membership) fn is_gone(&self, peer: &PublicKey) -> bool {
         self.get_if(peer, RecordState::is_gone).is_some()
     }
 
     /// Returns whether the peer vanished without a leave, and is redialled.
-    pub(in crate::core::membership) fn is_sought(&self, peer: &PublicKey) -> bool {
+    pub(in crate::membership) fn is_sought(&self, peer: &PublicKey) -> bool {
         self.get(peer).and_then(Record::search).is_some()
     }
 
-    pub(in crate::core::membership) fn redial_of(&self, peer: &PublicKey) -> Option<&Redial> {
+    pub(in crate::membership) fn redial_of(&self, peer: &PublicKey) -> Option<&Redial> {
         self.get(peer)?.redial()
     }
 
     /// Returns the last entry of a peer that is redialled.
-    pub(in crate::core::membership) fn entry_to_redial(&self, peer: &PublicKey) -> Option<&Entry> {
+    pub(in crate::membership) fn entry_to_redial(&self, peer: &PublicKey) -> Option<&Entry> {
         self.get(peer).filter(|it| it.redial().is_some()).map(|it| &**it.entry())
     }
 
     /// Returns whether the peer was reported lost after `heard`.
-    pub(in crate::core::membership) fn was_lost_after(
-        &self,
-        peer: &PublicKey,
-        heard: Moment,
-    ) -> bool {
+    pub(in crate::membership) fn was_lost_after(&self, peer: &PublicKey, heard: Moment) -> bool {
         self.get_if(peer, |it| it == RecordState::Lost).is_some_and(|it| it.since() > heard)
     }
 
     /// Returns the last entry of a removed peer, or of a peer of an earlier run.
-    pub(in crate::core::membership) fn last_entry(&self, peer: &PublicKey) -> Option<&Entry> {
+    pub(in crate::membership) fn last_entry(&self, peer: &PublicKey) -> Option<&Entry> {
         let record = self.get_if(peer, |it| it.is_departed() || it == RecordState::Undecided);
         record.map(|it| &**it.entry())
     }
 
     /// Returns the leave of a remembered peer, if it is newer than the announcement `seq`.
-    pub(in crate::core::membership) fn leave_after(
+    pub(in crate::membership) fn leave_after(
         &self,
         peer: &PublicKey,
         seq: u64,
@@ -227,19 +215,19 @@ impl Records {
     }
 
     /// Returns the entries that are not out of reach.
-    pub(in crate::core::membership) fn reachable<'a>(
+    pub(in crate::membership) fn reachable<'a>(
         &self,
         table: &'a Table,
     ) -> impl Iterator<Item = &'a Arc<Entry>> {
         table.iter().filter(|entry| !self.is_out_of_reach(&entry.announcement.node_id))
     }
 
-    pub(in crate::core::membership) fn has_reachable(&self, table: &Table) -> bool {
+    pub(in crate::membership) fn has_reachable(&self, table: &Table) -> bool {
         table.len() > self.n_out_of_reach()
     }
 
     /// Returns how many of the reachable entries are unverified.
-    pub(in crate::core::membership) fn n_unverified(&self, table: &Table) -> usize {
+    pub(in crate::membership) fn n_unverified(&self, table: &Table) -> usize {
         match self.has_out_of_reach() {
             true => self.reachable(table).filter(|entry| entry.verified.is_none()).count(),
             false => table.n_unverified(),
@@ -248,7 +236,7 @@ impl Records {
 
     /// Asserts that the index is right, and that the records agree with the table.
     #[cfg(test)]
-    pub(in crate::core::membership) fn check_invariants(&self, table: &Table) {
+    pub(in crate::membership) fn check_invariants(&self, table: &Table) {
         let mut index = Index::default();
         for (peer, record) in &self.map {
             index.count(*peer, record, true);

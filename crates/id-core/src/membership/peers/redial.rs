@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 use id_proto::iroh_base::PublicKey;
 
 use super::{Evidence, Peers, Record};
-use crate::core::{
+use crate::{
     backoff,
     membership::{Entry, table::Dialled},
     overlay::ACTIVE_VIEW,
@@ -32,12 +32,12 @@ const MAX_SLOW_GAPS: usize = 6;
 const INTERVAL_DIVISOR: u32 = 4320;
 /// Maximum number of lost peers that are redialled. Origin: a node of a large network dials fewer
 /// than this within `RECONNECT.lost_for`.
-pub(in crate::core::membership) const MAX_LOST: usize = 256;
+pub(in crate::membership) const MAX_LOST: usize = 256;
 
 /// The evidence that a lost peer was real and can be dialled. Keys and addresses are free, so Sybil
 /// identities must not displace former neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::core::membership) enum RetryPriority {
+pub(in crate::membership) enum RetryPriority {
     /// The peer held the network's secret.
     Member,
     /// It answered a dial.
@@ -48,36 +48,36 @@ pub(in crate::core::membership) enum RetryPriority {
 
 /// The circumstances in which a peer has vanished.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::core::membership) struct Loss {
-    pub(in crate::core::membership) priority: RetryPriority,
+pub(in crate::membership) struct Loss {
+    pub(in crate::membership) priority: RetryPriority,
     /// When the peer begins to count as lost. For a former neighbour this is when its announcement
     /// is overdue, since until then it may just have changed its neighbours.
-    pub(in crate::core::membership) since: Duration,
+    pub(in crate::membership) since: Duration,
     /// The size of the network.
-    pub(in crate::core::membership) n_nodes: usize,
+    pub(in crate::membership) n_nodes: usize,
     /// A value in 0..1 that keeps the nodes' first dials apart.
-    pub(in crate::core::membership) jitter: f64,
+    pub(in crate::membership) jitter: f64,
 }
 
 /// The schedule on which a vanished peer is dialled.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::core::membership) struct Redial {
-    pub(in crate::core::membership) priority: RetryPriority,
+pub(in crate::membership) struct Redial {
+    pub(in crate::membership) priority: RetryPriority,
     /// When the peer begins to count as lost.
-    pub(in crate::core::membership) since: Duration,
+    pub(in crate::membership) since: Duration,
     /// The number of dials since the loss stopped being recent.
     n_dials: u32,
-    pub(in crate::core::membership) dial_at: Duration,
+    pub(in crate::membership) dial_at: Duration,
     /// The result of the last dial since the loss.
-    pub(in crate::core::membership) last_dial: Option<Dialled>,
+    pub(in crate::membership) last_dial: Option<Dialled>,
 }
 
 /// A dial of a lost peer that is due.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::core::membership) struct DueRedial {
+pub(in crate::membership) struct DueRedial {
     /// The time until the next dial at the same rate.
-    pub(in crate::core::membership) gap: Duration,
-    pub(in crate::core::membership) is_brief: bool,
+    pub(in crate::membership) gap: Duration,
+    pub(in crate::membership) is_brief: bool,
 }
 
 impl Redial {
@@ -124,7 +124,7 @@ impl Redial {
 
 impl Peers {
     /// Begins to redial a peer, which is in the table or just was if `is_listed`.
-    pub(in crate::core::membership) fn begin_redials(
+    pub(in crate::membership) fn begin_redials(
         &mut self,
         entry: &Arc<Entry>,
         is_listed: bool,
@@ -144,11 +144,7 @@ impl Peers {
     }
 
     /// Stops redialling a peer. Returns whether it was redialled.
-    pub(in crate::core::membership) fn on_found(
-        &mut self,
-        peer: &PublicKey,
-        now: Duration,
-    ) -> bool {
+    pub(in crate::membership) fn on_found(&mut self, peer: &PublicKey, now: Duration) -> bool {
         let was_redialled = self.redial_of(peer).is_some();
         if was_redialled {
             self.apply(peer, Evidence::EndOfRedials, now);
@@ -157,7 +153,7 @@ impl Peers {
     }
 
     /// Gives up the peers that have been gone for too long, and the ones that `admits` rejects.
-    pub(in crate::core::membership) fn end_redials(
+    pub(in crate::membership) fn end_redials(
         &mut self,
         admits: impl Fn(&PublicKey) -> bool,
         now: Duration,
@@ -173,17 +169,17 @@ impl Peers {
     }
 
     /// Returns whether the peer is not yet overdue, and may just have other neighbours now.
-    pub(in crate::core::membership) fn expects(&self, peer: &PublicKey, now: Duration) -> bool {
+    pub(in crate::membership) fn expects(&self, peer: &PublicKey, now: Duration) -> bool {
         self.redial_of(peer).is_some_and(|it| now < it.since)
     }
 
     /// Returns whether the peer was a neighbour, and has not been heard since.
-    pub(in crate::core::membership) fn was_neighbour(&self, peer: &PublicKey) -> bool {
+    pub(in crate::membership) fn was_neighbour(&self, peer: &PublicKey) -> bool {
         self.redial_of(peer).is_some_and(|it| it.priority == RetryPriority::Neighbour)
     }
 
     /// Postpones the redial of a peer, because the overlay is dialling it repeatedly.
-    pub(in crate::core::membership) fn postpone_redial(&mut self, peer: &PublicKey, now: Duration) {
+    pub(in crate::membership) fn postpone_redial(&mut self, peer: &PublicKey, now: Duration) {
         if let Some(redial) = self.redial_of(peer) {
             let at = redial.dial_at.max(now + RECONNECT.healer_postponement);
             self.apply(peer, Evidence::NextRedial { at, is_counted: false }, now);
@@ -192,7 +188,7 @@ impl Peers {
 
     /// Returns whether the peer is an ephemeral member of the roster with these `names`, and has
     /// been lost for long.
-    pub(in crate::core::membership) fn is_presumed_gone(
+    pub(in crate::membership) fn is_presumed_gone(
         &self,
         peer: &PublicKey,
         names: &ReservedNames,
@@ -205,7 +201,7 @@ impl Peers {
 
     /// Returns whether the peers that have left are worth dialling. Such a peer rejoins by itself
     /// after a restart, unless it knows only peers that are absent too.
-    pub(in crate::core::membership) fn needs_left_peers(
+    pub(in crate::membership) fn needs_left_peers(
         &self,
         has_few_neighbours: bool,
         now: Duration,
@@ -216,7 +212,7 @@ impl Peers {
 
     /// Schedules the next redial of a peer whose redial is due, in a network of `n_nodes`. Returns
     /// the parameters of the due one, if it `is_needed`.
-    pub(in crate::core::membership) fn on_redial_due(
+    pub(in crate::membership) fn on_redial_due(
         &mut self,
         peer: &PublicKey,
         is_needed: bool,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Evidence, Peers, Record, RecordState};
-use crate::core::roster::ReservedNames;
+use crate::roster::ReservedNames;
 
 /// Maximum number of gone peers, and of retired ones. Origin: a guess; they take 1 MiB.
 pub(super) const MAX_GONE: usize = 1024;
@@ -30,7 +30,7 @@ impl Retention {
 
 impl Peers {
     /// Sets how long gone peers are shown. [`Self::expire`] applies it.
-    pub(in crate::core::membership) fn set_retention(&mut self, time: Duration) {
+    pub(in crate::membership) fn set_retention(&mut self, time: Duration) {
         self.retention = Retention(time);
     }
 
@@ -64,11 +64,7 @@ impl Peers {
 
     /// Applies the deadlines of waits and of the retention. `members` identifies the permanent
     /// members. Returns whether the lists have changed.
-    pub(in crate::core::membership) fn expire(
-        &mut self,
-        members: &ReservedNames,
-        now: Duration,
-    ) -> bool {
+    pub(in crate::membership) fn expire(&mut self, members: &ReservedNames, now: Duration) -> bool {
         let is_over = |it: &Record| it.wait().is_some_and(|it| it.is_over(now));
         let over = self.with_wait().filter(|(_, it)| is_over(it));
         for (peer, state) in over.map(|(peer, it)| (*peer, it.state())).collect::<Vec<_>>() {

@@ -7,11 +7,11 @@ use std::{sync::Arc, time::Duration};
 use id_proto::{PeerState, SignedLeave};
 
 use super::{redial::Loss, saved::SavedState, wait::Testimony};
-use crate::core::membership::{Entry, Moment, table::Dialled};
+use crate::membership::{Entry, Moment, table::Dialled};
 
 /// What this node knows about a peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::core::membership) enum RecordState {
+pub(in crate::membership) enum RecordState {
     /// The peer was never listed, or is not remembered.
     #[default]
     Unknown,
@@ -38,7 +38,7 @@ pub(in crate::core::membership) enum RecordState {
 
 /// Something that this node has learned or done about a peer.
 #[derive(Debug, Clone)]
-pub(in crate::core::membership) enum Evidence {
+pub(in crate::membership) enum Evidence {
     /// The last run has saved the peer, which has been in this state `since` then.
     Saved {
         entry: Arc<Entry>,
@@ -176,7 +176,7 @@ impl RecordState {
     }
 
     /// Returns the state that applications see, if they see one.
-    pub(in crate::core::membership) fn shown(self) -> Option<PeerState> {
+    pub(in crate::membership) fn shown(self) -> Option<PeerState> {
         Some(match self {
             Self::Unknown | Self::Unverified | Self::Undecided => return None,
             Self::Present => PeerState::Here,
@@ -190,32 +190,32 @@ impl RecordState {
     }
 
     /// Returns whether the peer is in the table.
-    pub(in crate::core::membership) fn is_listed(self) -> bool {
+    pub(in crate::membership) fn is_listed(self) -> bool {
         matches!(self, Self::Present | Self::Suspected | Self::OutOfReach)
     }
 
     /// Returns whether the peer is in the list of gone peers.
-    pub(in crate::core::membership) fn is_gone(self) -> bool {
+    pub(in crate::membership) fn is_gone(self) -> bool {
         self == Self::OutOfReach || self.is_departed()
     }
 
     /// Returns whether the peer is gone, and not in the table.
-    pub(in crate::core::membership) fn is_departed(self) -> bool {
+    pub(in crate::membership) fn is_departed(self) -> bool {
         matches!(self, Self::Unheard | Self::Lost | Self::Replaced | Self::Left)
     }
 
     /// Returns whether the peer's absence is explained, but not shown.
-    pub(in crate::core::membership) fn is_retired(self) -> bool {
+    pub(in crate::membership) fn is_retired(self) -> bool {
         matches!(self, Self::Retired | Self::Revoked)
     }
 
     /// Returns whether the peer is shown as one that should be present.
-    pub(in crate::core::membership) fn is_missing(self) -> bool {
+    pub(in crate::membership) fn is_missing(self) -> bool {
         matches!(self, Self::OutOfReach | Self::Unheard | Self::Lost)
     }
 
     /// Returns whether the peer has a reason to be absent.
-    pub(in crate::core::membership) fn is_excused(self) -> bool {
+    pub(in crate::membership) fn is_excused(self) -> bool {
         matches!(self, Self::Replaced | Self::Left) || self.is_retired()
     }
 }

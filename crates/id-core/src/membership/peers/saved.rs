@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use id_proto::{PeerState, SignedAnnouncement, Source};
 
 use super::{Evidence, Peers, Record, RecordState};
-use crate::core::membership::{Entry, Moment, Table};
+use crate::membership::{Entry, Moment, Table};
 
 /// Maximum number of unverified peers that are saved. Origin: they then take at most half of the
 /// file's capacity.
@@ -13,15 +13,17 @@ const MAX_UNVERIFIED: usize = 1024;
 
 /// The state in which a peer is saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SavedState {
+pub enum SavedState {
+    /// The peer was in the table.
     Present,
     /// The peer is listed in a public network, but a stranger could have invented it.
     Unverified,
+    /// The peer was absent, in this state.
     Gone(PeerState),
 }
 
 /// A saved peer: its announcement, its state, and a time that refers to the start of that state.
-pub(crate) type SavedPeer = (SignedAnnouncement, SavedState, Duration);
+pub type SavedPeer = (SignedAnnouncement, SavedState, Duration);
 
 impl From<PeerState> for SavedState {
     fn from(state: PeerState) -> Self {
@@ -32,7 +34,7 @@ impl From<PeerState> for SavedState {
 impl SavedState {
     /// Returns the name under which the state is stored. Earlier releases skip a name that they do
     /// not know, and so never show an unverified peer as lost.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Present => PeerState::Here.as_str(),
             Self::Unverified => "unverified",
@@ -40,7 +42,8 @@ impl SavedState {
         }
     }
 
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
+    /// Parses the result of [`Self::name`].
+    pub fn from_name(name: &str) -> Option<Self> {
         let unverified = (name == Self::Unverified.name()).then_some(Self::Unverified);
         unverified.or_else(|| PeerState::from_name(name).map(Self::from))
     }
@@ -61,7 +64,7 @@ impl SavedState {
 impl Peers {
     /// Restores a peer of an earlier run, whose state has this `age`. A missing peer does not expire
     /// yet, because the retention may still be changed.
-    pub(in crate::core::membership) fn restore(
+    pub(in crate::membership) fn restore(
         &mut self,
         (announcement, state, age): SavedPeer,
         now: Duration,
@@ -74,7 +77,7 @@ impl Peers {
 
     /// Returns the peers to persist for the next run, the most important first, with their states
     /// and the time since each went.
-    pub(in crate::core::membership) fn to_save<'a>(
+    pub(in crate::membership) fn to_save<'a>(
         &'a self,
         table: &'a Table,
         now: Duration,

@@ -8,29 +8,28 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use id_client::AddressPolicy;
-use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
+use id_proto::{AddressPolicy, SignedAnnouncement, iroh_base::PublicKey};
 
 use super::{Peers, Record};
-use crate::core::membership::{Entry, Table};
+use crate::membership::{Entry, Table};
 
 /// The IP address at which a hub has last reached each peer directly.
-pub(crate) type PeerIps = BTreeMap<PublicKey, IpAddr>;
+pub type PeerIps = BTreeMap<PublicKey, IpAddr>;
 
 impl Peers {
-    pub(in crate::core::membership) fn ips(&self) -> &PeerIps {
+    pub(in crate::membership) fn ips(&self) -> &PeerIps {
         &self.ips
     }
 
     /// Records addresses, and drops those of unknown peers.
-    pub(in crate::core::membership) fn note_ips(&mut self, ips: PeerIps, table: &Table) {
+    pub(in crate::membership) fn note_ips(&mut self, ips: PeerIps, table: &Table) {
         self.ips.extend(ips);
         self.ips.retain(|peer, _| table.contains(peer) || self.records.get(peer).is_some());
     }
 
     /// Returns a predicate that selects the peers that need no relay: they are at the site of a present
     /// peer or of the node that has announced `own`, or are not behind NAT.
-    pub(in crate::core::membership) fn needs_no_relay(
+    pub(in crate::membership) fn needs_no_relay(
         &self,
         own: &SignedAnnouncement,
         table: &Table,

@@ -7,7 +7,7 @@ use id_proto::{PeerState, Source};
 use super::{
     Evidence, Loss, Record, RecordState, RetryPriority, SavedState, rules::Report, wait::Testimony,
 };
-use crate::core::membership::{
+use crate::membership::{
     Entry, Moment, Now,
     table::{DialEnd, Dialled},
     tests::fixture::{Peer, UNIX_START, secs},

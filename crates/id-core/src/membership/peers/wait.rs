@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use crate::core::timings::RECONNECT;
+use crate::timings::RECONNECT;
 
 /// How long a peer is awaited. Origin: a dial times out after the same time.
-pub(in crate::core::membership) const REUNION_TIME: Duration = Duration::from_secs(10);
+pub(in crate::membership) const REUNION_TIME: Duration = Duration::from_secs(10);
 /// How long a peer is awaited if a neighbour still lists it, with an announcement that is too old
 /// to accept, or may list it under a removed secret. Origin: this is the guaranteed time for detecting a
 /// failure, within which that neighbour has heard or removed the peer.
@@ -26,7 +26,7 @@ pub(super) struct Wait {
 
 /// What a neighbour's table shows about an awaited peer that it lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core::membership) enum Testimony {
+pub(in crate::membership) enum Testimony {
     /// The neighbour may list the peer under a removed secret.
     MayLag,
     /// The neighbour does not reach the peer, but this node may.

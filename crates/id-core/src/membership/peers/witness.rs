@@ -13,16 +13,12 @@ use std::{collections::BTreeSet, time::Duration};
 use id_proto::{IdPrefix, SignedAnnouncement, iroh_base::PublicKey};
 
 use super::{Evidence, Peers, REUNION_TIME, wait::Testimony};
-use crate::core::membership::{Entry, Table};
+use crate::membership::{Entry, Table};
 
 impl Peers {
     /// Returns whether this node can be a witness, if its last pause or isolation ended at
     /// `resumed_at`.
-    pub(in crate::core::membership) fn can_witness(
-        &self,
-        resumed_at: Duration,
-        now: Duration,
-    ) -> bool {
+    pub(in crate::membership) fn can_witness(&self, resumed_at: Duration, now: Duration) -> bool {
         // The table of a node that has only just joined may be a copy of the asking node's. If another
         // lost peer than that node has just returned, a partition is healing, and more will follow.
         self.is_private
@@ -34,7 +30,7 @@ impl Peers {
 
     /// Applies a witness's table, all of which is in `table`. `hub` is this node's announcement if
     /// it is a hub. Returns whether a wait has changed.
-    pub(in crate::core::membership) fn on_witness(
+    pub(in crate::membership) fn on_witness(
         &mut self,
         table: &Table,
         hub: Option<&SignedAnnouncement>,
@@ -63,7 +59,7 @@ impl Peers {
 
     /// Records that a neighbour may list peers under a removed secret, such as those whose last
     /// entry `lags`. Returns whether a wait has changed.
-    pub(in crate::core::membership) fn on_partial_table(
+    pub(in crate::membership) fn on_partial_table(
         &mut self,
         lags: impl Fn(&Entry) -> bool,
         now: Duration,

@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, time::Duration};
 use id_proto::iroh_base::PublicKey;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use crate::core::{
+use crate::{
     make_room,
     membership::{Budget, Budgets, Table},
 };
@@ -41,7 +41,7 @@ const MAX_DRAWS: usize = 8 * SIZE;
 const MAX_RESPONDERS: usize = 16;
 
 #[derive(Debug)]
-pub(in crate::core::membership) struct Audits {
+pub(in crate::membership) struct Audits {
     rng: StdRng,
     of: BTreeMap<PublicKey, Audit>,
 }
@@ -70,12 +70,12 @@ struct Draw {
 
 impl Audits {
     /// Other nodes must not know `seed`.
-    pub(in crate::core::membership) fn new(seed: [u8; 32]) -> Self {
+    pub(in crate::membership) fn new(seed: [u8; 32]) -> Self {
         Self { rng: StdRng::from_seed(seed), of: BTreeMap::new() }
     }
 
     /// Records a new peer from the table of `by`.
-    pub(in crate::core::membership) fn on_added(
+    pub(in crate::membership) fn on_added(
         &mut self,
         by: PublicKey,
         peer: PublicKey,
@@ -92,29 +92,22 @@ impl Audits {
     }
 
     /// Returns how many of the peers that `by` has introduced count as verified.
-    pub(in crate::core::membership) fn credit(&self, by: &PublicKey) -> usize {
+    pub(in crate::membership) fn credit(&self, by: &PublicKey) -> usize {
         self.of.get(by).map_or(0, |audit| audit.n_credited)
     }
 
-    pub(in crate::core::membership) fn expire(&mut self, now: Duration) {
+    pub(in crate::membership) fn expire(&mut self, now: Duration) {
         self.of.retain(|_, audit| now < audit.until);
     }
 
     /// Returns the sampled peers of `by` that have not answered.
-    pub(in crate::core::membership) fn drawn(
-        &self,
-        by: &PublicKey,
-    ) -> impl Iterator<Item = &PublicKey> {
+    pub(in crate::membership) fn drawn(&self, by: &PublicKey) -> impl Iterator<Item = &PublicKey> {
         self.of.get(by).into_iter().flat_map(|audit| audit.draws.keys())
     }
 
     /// Samples the table of `by`, which is being read and near its quota. Returns the peers to dial
     /// now.
-    pub(in crate::core::membership) fn poll(
-        &mut self,
-        by: &PublicKey,
-        now: Duration,
-    ) -> Vec<PublicKey> {
+    pub(in crate::membership) fn poll(&mut self, by: &PublicKey, now: Duration) -> Vec<PublicKey> {
         let Some(audit) = self.of.get_mut(by) else { return Vec::new() };
         if audit.n_added >= MIN_ENTRIES {
             let worth = std::mem::take(&mut audit.n_added) / SIZE;
@@ -130,7 +123,7 @@ impl Audits {
     }
 
     /// Credits the responder whose sample includes `peer`, if the peer `has_answered`.
-    pub(in crate::core::membership) fn on_dialled(
+    pub(in crate::membership) fn on_dialled(
         &mut self,
         peer: &PublicKey,
         has_answered: bool,
@@ -154,13 +147,13 @@ impl Audits {
     }
 
     /// Returns how many peers of `by` count against its quota in a sync.
-    pub(in crate::core::membership) fn n_unproven(&self, by: &PublicKey, table: &Table) -> usize {
+    pub(in crate::membership) fn n_unproven(&self, by: &PublicKey, table: &Table) -> usize {
         table.n_claimed(by).saturating_sub(self.credit(by))
     }
 
     /// Returns whether the quota of `by`, and not the table's size, may refuse a part of a page.
     /// `joining` is the higher quota of a joining node, or zero.
-    pub(in crate::core::membership) fn is_near_quota(
+    pub(in crate::membership) fn is_near_quota(
         &self,
         by: &PublicKey,
         table: &Table,

@@ -14,7 +14,7 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
-use crate::core::{
+use crate::{
     failure_detector::FailureTimeout, membership::announce::jitter, scale::LARGE, timings::SURGE,
 };
 
@@ -57,7 +57,7 @@ pub(crate) struct TableDigest {
 impl TableDigest {
     /// Returns the digest after a peer's sequence number has changed from `old` to `new`. Either is
     /// `None` if the digest does not include the peer at that point.
-    pub(in crate::core::membership) fn replace(
+    pub(in crate::membership) fn replace(
         self,
         peer: &PublicKey,
         old: Option<u64>,
@@ -73,7 +73,7 @@ impl TableDigest {
 
 /// The summary of its table that a node sends to its neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TableStatus {
+pub struct TableStatus {
     digest: TableDigest,
     /// Whether the node was paused or isolated so recently that it may list long-dead peers.
     is_recovering: bool,
@@ -93,7 +93,7 @@ pub(crate) enum Coverage {
 }
 
 impl TableStatus {
-    pub(in crate::core::membership) fn n_entries(&self) -> usize {
+    pub(in crate::membership) fn n_entries(&self) -> usize {
         self.digest.n_entries as usize
     }
 }

@@ -8,18 +8,18 @@ use super::{
     Sources, Syncs,
     digests::{Coverage, Digests, TableDigest, TableStatus},
 };
-use crate::core::{
+use crate::{
     failure_detector::FailureTimeout,
     membership::{Neighbours, Topic, liveness::RECOVERY_STEPS},
 };
 
 impl Syncs {
-    pub(in crate::core::membership) fn enter_topic(&mut self, tag: NetworkTag) {
+    pub(in crate::membership) fn enter_topic(&mut self, tag: NetworkTag) {
         self.digests.entry(tag).or_default();
     }
 
     /// Sets the digest of this node's announcements in a topic.
-    pub(in crate::core::membership) fn set_digest(
+    pub(in crate::membership) fn set_digest(
         &mut self,
         tag: NetworkTag,
         digest: TableDigest,
@@ -30,29 +30,24 @@ impl Syncs {
 
     /// Schedules a sync of a topic from a new neighbour for `at`. The neighbour's first digest
     /// replaces that schedule.
-    pub(in crate::core::membership) fn expect(
-        &mut self,
-        tag: NetworkTag,
-        peer: PublicKey,
-        at: Duration,
-    ) {
+    pub(in crate::membership) fn expect(&mut self, tag: NetworkTag, peer: PublicKey, at: Duration) {
         self.digests.entry(tag).or_default().expect(peer, at);
     }
 
     /// Returns whether the peer says that it is recovering, if it has sent a digest on any link.
-    pub(in crate::core::membership) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
+    pub(in crate::membership) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
         self.digests.values().filter_map(|it| it.is_recovering(peer)).max()
     }
 
     /// Returns whether all neighbours that have sent a digest hold more announcements in a topic
     /// than this node.
-    pub(in crate::core::membership) fn is_behind(&self, tag: NetworkTag) -> bool {
+    pub(in crate::membership) fn is_behind(&self, tag: NetworkTag) -> bool {
         self.digests.get(&tag).is_some_and(Digests::is_behind)
     }
 
-    /// Returns whether this node holds all of the table of a [witness](crate::core::membership::peers) for
+    /// Returns whether this node holds all of the table of a [witness](crate::membership::peers) for
     /// `n_missing` peers, and no other table is due.
-    pub(in crate::core::membership) fn has_witness(
+    pub(in crate::membership) fn has_witness(
         &self,
         n_missing: usize,
         topics: &[Topic],
@@ -68,24 +63,24 @@ impl Syncs {
     }
 
     /// Returns whether a neighbour may list peers that its table in a topic omits.
-    pub(in crate::core::membership) fn has_partial_table(&self) -> bool {
+    pub(in crate::membership) fn has_partial_table(&self) -> bool {
         self.digests.values().any(Digests::has_partial)
     }
 
-    pub(in crate::core::membership) fn leave_topic(&mut self, tag: NetworkTag) {
+    pub(in crate::membership) fn leave_topic(&mut self, tag: NetworkTag) {
         self.digests.remove(&tag);
     }
 
     /// Records that a known peer has become a neighbour in a further topic.
-    pub(in crate::core::membership) fn await_catch_up(&mut self, tag: NetworkTag, peer: PublicKey) {
+    pub(in crate::membership) fn await_catch_up(&mut self, tag: NetworkTag, peer: PublicKey) {
         self.digests.entry(tag).or_default().await_catch_up(peer);
     }
 
-    pub(in crate::core::membership) fn on_unlinked(&mut self, tag: NetworkTag, peer: &PublicKey) {
+    pub(in crate::membership) fn on_unlinked(&mut self, tag: NetworkTag, peer: &PublicKey) {
         self.digests.get_mut(&tag).into_iter().for_each(|it| it.forget(peer));
     }
 
-    pub(in crate::core::membership) fn on_digest(
+    pub(in crate::membership) fn on_digest(
         &mut self,
         tag: NetworkTag,
         peer: PublicKey,
@@ -96,42 +91,34 @@ impl Syncs {
     }
 
     /// Records that all of a neighbour's table in a topic was read.
-    pub(in crate::core::membership) fn on_read(&mut self, tag: NetworkTag, peer: &PublicKey) {
+    pub(in crate::membership) fn on_read(&mut self, tag: NetworkTag, peer: &PublicKey) {
         self.digests.get_mut(&tag).into_iter().for_each(|it| it.on_read(peer));
     }
 
     /// Records the end of a pause or an isolation, after which this node may list long-dead peers.
-    pub(in crate::core::membership) fn begin_recovery(
-        &mut self,
-        timeout: FailureTimeout,
-        now: Duration,
-    ) {
+    pub(in crate::membership) fn begin_recovery(&mut self, timeout: FailureTimeout, now: Duration) {
         self.reset_timer(now);
         self.recovery = now..now + timeout.step() * RECOVERY_STEPS;
     }
 
     /// Like [`Self::begin_recovery`], for an isolation, which the neighbours may have shared.
-    pub(in crate::core::membership) fn on_reconnected(
-        &mut self,
-        timeout: FailureTimeout,
-        now: Duration,
-    ) {
+    pub(in crate::membership) fn on_reconnected(&mut self, timeout: FailureTimeout, now: Duration) {
         self.digests.values_mut().for_each(Digests::forget_coverage);
         self.begin_recovery(timeout, now);
     }
 
     /// Returns when this node's last pause or isolation ended.
-    pub(in crate::core::membership) fn resumed_at(&self) -> Duration {
+    pub(in crate::membership) fn resumed_at(&self) -> Duration {
         self.recovery.start
     }
 
     /// Returns whether this node may list long-dead peers.
-    pub(in crate::core::membership) fn is_in_recovery(&self, now: Duration) -> bool {
+    pub(in crate::membership) fn is_in_recovery(&self, now: Duration) -> bool {
         now < self.recovery.end
     }
 
     /// Returns the digests that are due, given the neighbours that are being `pinged`.
-    pub(in crate::core::membership) fn take_digests(
+    pub(in crate::membership) fn take_digests(
         &mut self,
         Sources { neighbours, table, topics, .. }: Sources<'_>,
         can_witness: bool,

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use id_proto::{NetworkTag, iroh_base::PublicKey};
 
 use super::{SMALL_TABLE, Syncs};
-use crate::core::membership::{Refusal, SyncEnd, Verdict};
+use crate::membership::{Refusal, SyncEnd, Verdict};
 
 /// A response is abandoned after this many useless entries, or after a quarter as many that exceed
 /// the responder's budget. Origin: this many entries take about a megabyte. The limit is needed
@@ -45,23 +45,23 @@ impl Syncs {
     }
 
     /// Returns whether the rest of `by`'s response is worth reading.
-    pub(in crate::core::membership) fn is_wanted(&self, by: &PublicKey) -> bool {
+    pub(in crate::membership) fn is_wanted(&self, by: &PublicKey) -> bool {
         self.source() == Some(*by) && self.last.as_ref().is_some_and(Sync::is_wanted)
     }
 
     /// Returns whether the last response exceeded the responder's budget.
-    pub(in crate::core::membership) fn was_cut_short(&self) -> bool {
+    pub(in crate::membership) fn was_cut_short(&self) -> bool {
         self.last.as_ref().is_some_and(|sync| sync.n_over_budget > 0)
     }
 
     /// Returns whether only a part of a longer table has arrived.
-    pub(in crate::core::membership) fn is_partial(&self) -> bool {
+    pub(in crate::membership) fn is_partial(&self) -> bool {
         let is_unfinished = |sync: &Sync| sync.n_added > 0 && sync.end != Some(SyncEnd::Complete);
         self.was_cut_short() || self.last.as_ref().is_some_and(is_unfinished)
     }
 
     /// Returns how long `by`'s response has been read. Its ages are those at its start.
-    pub(in crate::core::membership) fn time_reading(
+    pub(in crate::membership) fn time_reading(
         &mut self,
         by: &PublicKey,
         now: Duration,
@@ -70,7 +70,7 @@ impl Syncs {
     }
 
     /// Records an entry of `by`'s response. With `reads_all`, known entries no longer end the sync.
-    pub(in crate::core::membership) fn on_listed(
+    pub(in crate::membership) fn on_listed(
         &mut self,
         by: &PublicKey,
         author: &PublicKey,
@@ -90,7 +90,7 @@ impl Syncs {
 
     /// Records that `by` holds the same announcement of `peer`. Such a responder sends only the
     /// ranges that differ.
-    pub(in crate::core::membership) fn on_matched(&mut self, by: &PublicKey, peer: &PublicKey) {
+    pub(in crate::membership) fn on_matched(&mut self, by: &PublicKey, peer: &PublicKey) {
         if let Some(sync) = self.in_flight(by) {
             sync.unlisted.remove(peer);
             sync.reads_all = true;
@@ -98,7 +98,7 @@ impl Syncs {
     }
 
     /// Returns whether `by` may come from another partition, and its response has added few peers.
-    pub(in crate::core::membership) fn is_merging(&self, by: &PublicKey) -> bool {
+    pub(in crate::membership) fn is_merging(&self, by: &PublicKey) -> bool {
         let sync = self.last.as_ref().filter(|_| self.source() == Some(*by));
         sync.is_some_and(|it| it.is_merge && it.n_added <= SMALL_TABLE)
     }

@@ -15,7 +15,7 @@ use super::{
     participation::Participation,
     refusals::Refused,
 };
-use crate::core::membership::{
+use crate::membership::{
     Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
     dials::verifier::VERIFY_AFTER,
     event::{Provenance, valid_for},
@@ -25,7 +25,7 @@ use crate::core::membership::{
 };
 
 impl Membership {
-    pub(in crate::core::membership) fn on_gossip(
+    pub(in crate::membership) fn on_gossip(
         &mut self,
         tag: NetworkTag,
         message: &[u8],
@@ -53,7 +53,7 @@ impl Membership {
     }
 
     /// Handles one entry of a sync response from `by`.
-    pub(in crate::core::membership) fn on_sync_entry(
+    pub(in crate::membership) fn on_sync_entry(
         &mut self,
         tag: NetworkTag,
         item: &[u8],
@@ -163,7 +163,7 @@ impl Membership {
 
     /// Handles an announcement that an operator imports. It passes the usual checks. Its age comes
     /// from its timestamp, so importing does not make it fresher.
-    pub(in crate::core::membership) fn on_import(
+    pub(in crate::membership) fn on_import(
         &mut self,
         tag: NetworkTag,
         signed: &[u8],
@@ -192,7 +192,7 @@ impl Membership {
     }
 
     /// Accepts or refuses an announcement. All announcements go through here.
-    pub(in crate::core::membership) fn admit_announcement(
+    pub(in crate::membership) fn admit_announcement(
         &mut self,
         tag: NetworkTag,
         announcement: UnverifiedAnnouncement,
@@ -440,7 +440,7 @@ impl Membership {
     /// Checks the network, the author and the timestamp of a statement that has arrived under the
     /// secret with this tag. The statement must carry the same tag: tags are public, so a node
     /// could otherwise make statements for a topic whose secret it lacks.
-    pub(in crate::core::membership) fn check_origin<T: Statement>(
+    pub(in crate::membership) fn check_origin<T: Statement>(
         &self,
         tag: NetworkTag,
         claimed: &T,

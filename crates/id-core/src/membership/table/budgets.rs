@@ -7,7 +7,7 @@
 //!
 //! A peer's introducer is the neighbour that delivered its first announcement, or the peer whose
 //! table first listed it. Updates of known peers are free, as are peers that answered a dial, and
-//! the share of a long table that [a sample](crate::core::membership::sync::audits) has shown to answer.
+//! the share of a long table that [a sample](crate::membership::sync::audits) has shown to answer.
 //!
 //! - [`Budget::Insert`]: unverified peers while the table has room. The burst is a sixteenth of the
 //!   table, so an honest neighbour in a network of thousands is never throttled.
@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use id_proto::iroh_base::PublicKey;
 
-use crate::core::{PeerBuckets, Rate};
+use crate::{PeerBuckets, Rate};
 
 /// One introducer may fill this fraction of the table with unverified peers while there is room.
 ///
@@ -49,8 +49,7 @@ const EVICT: Rate = Rate { burst: 64, gap: REFILL_GAP };
 /// The rate of failed dials per introducer. Origin: a quarter of the probe slots; at one
 /// verification per second, five hostile neighbours cause an eighth of the dials, and one causes a
 /// fortieth.
-pub(in crate::core::membership) const DIALS: Rate =
-    Rate { burst: 16, gap: Duration::from_secs(40) };
+pub(in crate::membership) const DIALS: Rate = Rate { burst: 16, gap: Duration::from_secs(40) };
 /// Origin: a newcomer is still heard under fewer than 50 forgeries per second. A check takes at
 /// most 50 µs, so this costs 0.25 % of a core.
 const FORGED_STRANGERS: Rate = Rate { burst: 64, gap: Duration::from_millis(20) };
@@ -67,22 +66,22 @@ const SUSPICIONS: Rate = Rate { burst: 32, gap: Duration::from_secs(10) };
 const RETURNS: Rate = Rate { burst: 128, gap: Duration::from_secs(1) };
 /// Maximum number of peers with budgets; 150 kB. Origin: a guess at a day's neighbours, and an
 /// empty budget refills within about an hour.
-pub(in crate::core::membership) const MAX_BUDGETED_PEERS: usize = 1024;
+pub(in crate::membership) const MAX_BUDGETED_PEERS: usize = 1024;
 
 /// The average gap at which one author's announcements are accepted. Origin: rate-limits.md.
-pub(in crate::core::membership) const AUTHOR_GAP: Duration = Duration::from_secs(5);
+pub(in crate::membership) const AUTHOR_GAP: Duration = Duration::from_secs(5);
 /// The burst that is accepted from one author. Origin: a node may refute a suspicion, leave and
 /// restart within seconds.
-pub(in crate::core::membership) const AUTHOR_BURST: u32 = 5;
+pub(in crate::membership) const AUTHOR_BURST: u32 = 5;
 
 /// The rate limit for an author in a private network. Origin: members change their tags twice a
 /// second at most; the rest is margin for announcements that overtake each other.
-pub(in crate::core::membership) const MEMBER_RATE: Rate =
+pub(in crate::membership) const MEMBER_RATE: Rate =
     Rate { burst: 16, gap: Duration::from_millis(400) };
 
 /// Returns the rate limit for an author with this announcement interval. In the public network, an
 /// interval below five seconds, as in tests, is honoured, less the eighth by which nodes jitter.
-pub(in crate::core::membership) fn author_rate(is_private: bool, interval_secs: u32) -> Rate {
+pub(in crate::membership) fn author_rate(is_private: bool, interval_secs: u32) -> Rate {
     if is_private {
         return MEMBER_RATE;
     }
@@ -92,7 +91,7 @@ pub(in crate::core::membership) fn author_rate(is_private: bool, interval_secs: 
 
 /// A resource that is limited per peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core::membership) enum Budget {
+pub(in crate::membership) enum Budget {
     Insert,
     Evict,
     Dial,
@@ -108,7 +107,7 @@ pub(in crate::core::membership) enum Budget {
 }
 
 #[derive(Debug, Clone)]
-pub(in crate::core::membership) struct Budgets {
+pub(in crate::membership) struct Budgets {
     insert: Rate,
     buckets: PeerBuckets<9>,
 }
@@ -121,7 +120,7 @@ impl Default for Budgets {
 }
 
 impl Budgets {
-    pub(in crate::core::membership) fn new(max_entries: usize) -> Self {
+    pub(in crate::membership) fn new(max_entries: usize) -> Self {
         let insert = Rate { burst: quota(max_entries), gap: REFILL_GAP };
         Self { insert, buckets: PeerBuckets::new(MAX_BUDGETED_PEERS) }
     }
@@ -139,7 +138,7 @@ impl Budgets {
         }
     }
 
-    pub(in crate::core::membership) fn left(
+    pub(in crate::membership) fn left(
         &self,
         peer: &PublicKey,
         budget: Budget,
@@ -148,7 +147,7 @@ impl Budgets {
         self.buckets.left(peer, budget as usize, self.rate(budget), now)
     }
 
-    pub(in crate::core::membership) fn has(
+    pub(in crate::membership) fn has(
         &self,
         peer: &PublicKey,
         budget: Budget,
@@ -157,39 +156,34 @@ impl Budgets {
         self.left(peer, budget, now) > 0
     }
 
-    pub(in crate::core::membership) fn charge(
-        &mut self,
-        peer: PublicKey,
-        budget: Budget,
-        now: Duration,
-    ) {
+    pub(in crate::membership) fn charge(&mut self, peer: PublicKey, budget: Budget, now: Duration) {
         let rate = self.rate(budget);
         self.buckets.take(peer, budget as usize, rate, now);
     }
 
-    pub(in crate::core::membership) fn give_back(&mut self, peer: &PublicKey, budget: Budget) {
+    pub(in crate::membership) fn give_back(&mut self, peer: &PublicKey, budget: Budget) {
         let rate = self.rate(budget);
         self.buckets.give_back(peer, budget as usize, rate);
     }
 
     /// Returns the quota of unverified peers per introducer.
-    pub(in crate::core::membership) fn quota(&self) -> u32 {
+    pub(in crate::membership) fn quota(&self) -> u32 {
         self.insert.burst
     }
 
     /// Drops the buckets that are full.
-    pub(in crate::core::membership) fn expire(&mut self, now: Duration) {
+    pub(in crate::membership) fn expire(&mut self, now: Duration) {
         self.buckets.expire(now);
     }
 
     #[cfg(test)]
-    pub(in crate::core::membership) fn len(&self) -> usize {
+    pub(in crate::membership) fn len(&self) -> usize {
         self.buckets.len()
     }
 
     /// Asserts the invariants that hold after every event.
     #[cfg(test)]
-    pub(in crate::core::membership) fn check_invariants(&self, now: Duration) {
+    pub(in crate::membership) fn check_invariants(&self, now: Duration) {
         use Budget::{
             Dial, Evict, ForgedKnown, ForgedResponse, ForgedStranger, Insert, Recall, Return,
             Suspicion,
@@ -211,7 +205,7 @@ impl Budgets {
 
 /// Returns how many unverified peers one introducer may have in a table of `max_entries` before
 /// each further one replaces one of its own.
-pub(in crate::core::membership) fn quota(max_entries: usize) -> u32 {
+pub(in crate::membership) fn quota(max_entries: usize) -> u32 {
     let share = u32::try_from(max_entries / ROOM_DIVISOR).unwrap_or(u32::MAX);
     share.max(EVICT.burst)
 }

@@ -1,4 +1,4 @@
-//! The announcements of a peer that is in several [topics](crate::core::membership::topics).
+//! The announcements of a peer that is in several [topics](crate::membership::topics).
 //!
 //! The announcement from the highest-ranked topic is the peer's entry in the table. The other
 //! topics keep theirs as copies, for the nodes and clients that accept only that topic's tag.
@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use id_proto::{NetworkTag, SignedLeave, iroh_base::PublicKey};
 
-use crate::core::{
+use crate::{
     membership::{Entry, Membership, Now, Output, Removal, TagState, Topic, event::Provenance},
     timings::HANDOVER,
 };
@@ -22,7 +22,7 @@ impl Membership {
     /// Returns whether `new` replaces `old` as the peer's entry. The higher-ranked topic usually
     /// wins. However, an announcement that is no longer renewed loses to a newer one under any
     /// accepted secret, since its author may have lost the other secret.
-    pub(in crate::core::membership) fn replaces(&self, new: &Entry, old: &Entry) -> bool {
+    pub(in crate::membership) fn replaces(&self, new: &Entry, old: &Entry) -> bool {
         let outdates = |one: &Entry, other: &Entry| {
             let overdue =
                 other.announcement.timestamp_secs.saturating_add(other.overdue_after().as_secs());
@@ -34,7 +34,7 @@ impl Membership {
     }
 
     /// Makes an announcement the peer's entry, and keeps the previous one if it is from another topic.
-    pub(in crate::core::membership) fn store_entry(&mut self, entry: Arc<Entry>) {
+    pub(in crate::membership) fn store_entry(&mut self, entry: Arc<Entry>) {
         let peer = entry.node_id();
         if let Some(old) = self.table.get(&peer).filter(|it| it.tag() != entry.tag()).cloned() {
             self.topic_mut(entry.tag()).map(|it| it.copies.remove(&peer));
@@ -45,7 +45,7 @@ impl Membership {
     }
 
     /// Keeps an announcement beside the peer's entry.
-    pub(in crate::core::membership) fn store_copy(&mut self, copy: Arc<Entry>) {
+    pub(in crate::membership) fn store_copy(&mut self, copy: Arc<Entry>) {
         let peer = copy.node_id();
         self.table.update(&peer, |it| (it.heard, it.relayed) = (copy.heard, copy.relayed));
         self.topic_mut(copy.tag()).map(|it| it.copies.insert(peer, copy));
@@ -63,7 +63,7 @@ impl Membership {
     }
 
     /// Chooses each peer's entry again, after the order of the topics has changed.
-    pub(in crate::core::membership) fn promote_copies(&mut self, now: Now) {
+    pub(in crate::membership) fn promote_copies(&mut self, now: Now) {
         let copies: Vec<_> =
             self.topics.iter().flat_map(|it| it.copies.values().cloned()).collect();
         for copy in copies {
@@ -75,7 +75,7 @@ impl Membership {
 
     /// Drops the peer's announcement in one topic. If that announcement is the peer's entry and no
     /// accepted topic has a copy to replace it, changes nothing and returns `false`.
-    pub(in crate::core::membership) fn drop_announcement(
+    pub(in crate::membership) fn drop_announcement(
         &mut self,
         tag: NetworkTag,
         peer: &PublicKey,
@@ -93,7 +93,7 @@ impl Membership {
     }
 
     /// Drops the copies that `is_unwanted` selects.
-    pub(in crate::core::membership) fn drop_copies(
+    pub(in crate::membership) fn drop_copies(
         &mut self,
         is_unwanted: impl Fn(&Self, &Entry) -> bool,
         now: Now,
@@ -110,11 +110,7 @@ impl Membership {
     /// It is therefore challenged, and counts as having left only if it fails to respond. The
     /// exception is a leave within `HANDOVER.linger` after this node entered a newer topic: no peer
     /// leaves the old topic that soon, unless it is stopping.
-    pub(in crate::core::membership) fn is_final_leave(
-        &mut self,
-        leave: &SignedLeave,
-        now: Now,
-    ) -> bool {
+    pub(in crate::membership) fn is_final_leave(&mut self, leave: &SignedLeave, now: Now) -> bool {
         let (peer, tag) = (leave.node_id, leave.network_tag);
         let Some(entry) = self.table.get(&peer).cloned() else { return true };
         if self.is_accepted(tag) && !self.is_accepted(entry.tag()) {
@@ -133,25 +129,18 @@ impl Membership {
     }
 
     /// Returns a leave that [`Self::is_final_leave`] has kept, and forgets it.
-    pub(in crate::core::membership) fn take_leave(
-        &mut self,
-        peer: &PublicKey,
-    ) -> Option<SignedLeave> {
+    pub(in crate::membership) fn take_leave(&mut self, peer: &PublicKey) -> Option<SignedLeave> {
         self.topics.iter_mut().filter_map(|it| it.leaves.remove(peer)).last()
     }
 
     /// Drops the copies of a peer that was removed, and returns their highest sequence number.
-    pub(in crate::core::membership) fn remove_copies(&mut self, peer: &PublicKey) -> u64 {
+    pub(in crate::membership) fn remove_copies(&mut self, peer: &PublicKey) -> u64 {
         let copies = self.topics.iter_mut().filter_map(|it| it.copies.remove(peer));
         copies.map(|it| it.announcement.seq).max().unwrap_or_default()
     }
 
     /// Removes the peer from the topics that no longer admit it. Returns whether it is still listed.
-    pub(in crate::core::membership) fn enforce_topic_access(
-        &mut self,
-        entry: &Entry,
-        now: Now,
-    ) -> bool {
+    pub(in crate::membership) fn enforce_topic_access(&mut self, entry: &Entry, now: Now) -> bool {
         let (peer, tag) = (entry.node_id(), entry.tag());
         let is_refused = self.topic(tag).is_some_and(|it| !it.access.admits(&peer));
         let is_gone =
@@ -163,7 +152,7 @@ impl Membership {
     }
 
     /// Drops the copies that their authors have stopped renewing.
-    pub(in crate::core::membership) fn expire_copies(&mut self, now: Now) {
+    pub(in crate::membership) fn expire_copies(&mut self, now: Now) {
         self.drop_copies(|_, copy| copy.is_stale(now.mono), now);
     }
 }

@@ -49,7 +49,7 @@ pub(crate) fn turn_on() {
     CACHE.with_borrow_mut(|cache| *cache = Some(Cache::default()));
 }
 
-pub(in crate::core::membership) fn decode(message: &[u8]) -> Result<GossipMessage, DecodeError> {
+pub(in crate::membership) fn decode(message: &[u8]) -> Result<GossipMessage, DecodeError> {
     CACHE.with_borrow_mut(|cache| {
         let Some(cache) = cache else { return GossipMessage::decode(message) };
         if let Some(decoded) = cache.messages.get(message) {
@@ -64,7 +64,7 @@ pub(in crate::core::membership) fn decode(message: &[u8]) -> Result<GossipMessag
     })
 }
 
-pub(in crate::core::membership) fn verify<T: Statement + Clone + 'static>(
+pub(in crate::membership) fn verify<T: Statement + Clone + 'static>(
     statement: Unverified<T>,
 ) -> Result<Signed<T>, BadSignature> {
     CACHE.with_borrow_mut(|cache| {

@@ -4,7 +4,7 @@
 //! Peers hold one entry for both nodes and list the one that announced last, so one node yields. It
 //! stays silent while it hears the other, except for a beacon in response to each announcement. The
 //! beacon has a lower sequence number: peers ignore it, but it shows the other node that the
-//! duplicate still runs. The node that yields also goes on [standby](crate::core::overlay).
+//! duplicate still runs. The node that yields also goes on [standby](crate::overlay).
 //!
 //! The node that started later yields. If both have run for long, their addresses
 //! decide. Only the holder of the key can make a node yield.
@@ -24,7 +24,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// How many sequence numbers a response skips. The other node may have used the next few meanwhile,
 /// and would take the response for an announcement of its own. The gap also marks it as a response.
 /// Origin: a guess; a starting node uses about five.
-pub(in crate::core::membership) const SKIPPED: u64 = 64;
+pub(in crate::membership) const SKIPPED: u64 = 64;
 /// How often the other node is overridden before addresses decide. Origin: a newcomer yields to the
 /// first response, but responses may be lost.
 const MAX_ANSWERS: u32 = 3;
@@ -39,17 +39,17 @@ const RECENT: Duration = Duration::from_secs(35);
 /// Another node with this node's key, as last heard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Duplicate {
-    pub(crate) addrs: Vec<TransportAddr>,
-    pub(crate) heard_at: Duration,
+    pub addrs: Vec<TransportAddr>,
+    pub heard_at: Duration,
     /// Until when it is reported: the lifetime of its last announcement.
     shown_until: Duration,
     /// Whether this node stays silent in its favour.
-    pub(crate) yields_to_duplicate: bool,
+    pub yields_to_duplicate: bool,
 }
 
 /// The reaction to a foreign announcement with this node's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core::membership) enum Response {
+pub(in crate::membership) enum Response {
     /// Override it with a newer announcement.
     Answer,
     /// Stay silent until the given time.
@@ -59,7 +59,7 @@ pub(in crate::core::membership) enum Response {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::core::membership) struct Duplicates {
+pub(in crate::membership) struct Duplicates {
     started: Duration,
     /// When this node started, or last took over from the other one.
     arrived: Duration,
@@ -68,22 +68,22 @@ pub(in crate::core::membership) struct Duplicates {
     /// When the other node last announced itself, or a peer listed it.
     listed_at: Duration,
     /// The last beacon that this node has signed.
-    pub(in crate::core::membership) beacon: Option<SignedAnnouncement>,
+    pub(in crate::membership) beacon: Option<SignedAnnouncement>,
     last: Option<Duplicate>,
     is_shown: bool,
 }
 
 impl Duplicates {
-    pub(in crate::core::membership) fn new(now: Duration) -> Self {
+    pub(in crate::membership) fn new(now: Duration) -> Self {
         Self { started: now, arrived: now, ..Self::default() }
     }
 
-    pub(in crate::core::membership) fn yields_to_duplicate(&self, now: Duration) -> bool {
+    pub(in crate::membership) fn yields_to_duplicate(&self, now: Duration) -> bool {
         now < self.yields_until
     }
 
     /// Returns the beacon if this node yields, and the other one has just shown that it runs.
-    pub(in crate::core::membership) fn standby_beacon(
+    pub(in crate::membership) fn standby_beacon(
         &self,
         now: Duration,
     ) -> Option<&SignedAnnouncement> {
@@ -92,29 +92,29 @@ impl Duplicates {
     }
 
     /// Records that a peer lists the other node.
-    pub(in crate::core::membership) fn on_listed(&mut self, now: Duration) {
+    pub(in crate::membership) fn on_listed(&mut self, now: Duration) {
         self.listed_at = now;
     }
 
     /// Records that this node takes over on a peer's word. It yields again to the first response,
     /// as if it had just started.
-    pub(in crate::core::membership) fn on_takeover(&mut self, now: Duration) {
+    pub(in crate::membership) fn on_takeover(&mut self, now: Duration) {
         self.arrived = now;
     }
 
-    pub(in crate::core::membership) fn stop_yielding(&mut self) {
+    pub(in crate::membership) fn stop_yielding(&mut self) {
         self.yields_until = Duration::ZERO;
         self.last.iter_mut().for_each(|last| last.yields_to_duplicate = false);
     }
 
     /// Returns the other node, if it was heard recently.
-    pub(in crate::core::membership) fn shown(&self, now: Duration) -> Option<&Duplicate> {
+    pub(in crate::membership) fn shown(&self, now: Duration) -> Option<&Duplicate> {
         self.last.as_ref().filter(|last| now < last.shown_until)
     }
 
     /// Returns whether the other node has expired, or this one has stopped yielding, since the last
     /// call.
-    pub(in crate::core::membership) fn expire(&mut self, now: Duration) -> bool {
+    pub(in crate::membership) fn expire(&mut self, now: Duration) -> bool {
         let is_shown = self.shown(now).is_some();
         let has_yielded = self.last.as_ref().is_some_and(|last| last.yields_to_duplicate);
         let has_resumed = has_yielded && !self.yields_to_duplicate(now);
@@ -125,19 +125,19 @@ impl Duplicates {
     }
 
     /// Returns whether the other node last announced these addresses.
-    pub(in crate::core::membership) fn is_at(&self, addrs: &[TransportAddr]) -> bool {
+    pub(in crate::membership) fn is_at(&self, addrs: &[TransportAddr]) -> bool {
         self.last.as_ref().is_some_and(|last| last.addrs == addrs)
     }
 
     /// Keeps reporting the other node until at least the given time.
-    pub(in crate::core::membership) fn show_until(&mut self, until: Duration) {
+    pub(in crate::membership) fn show_until(&mut self, until: Duration) {
         self.last.iter_mut().for_each(|last| last.shown_until = last.shown_until.max(until));
         self.is_shown = true;
     }
 
     /// Decides on an announcement that was received `age` ago. This node last announced at
     /// `sent_at`.
-    pub(in crate::core::membership) fn on_announcement(
+    pub(in crate::membership) fn on_announcement(
         &mut self,
         theirs: &PeerAnnouncement,
         own: &PeerAnnouncement,

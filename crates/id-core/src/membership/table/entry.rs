@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use id_client::FailKind;
 use id_proto::{
-    Peer, PeerEntry, SignedAnnouncement, Source, Statement, Watchers, hub, iroh_base::PublicKey,
+    FailKind, Peer, PeerEntry, SignedAnnouncement, Source, Statement, Watchers, hub,
+    iroh_base::PublicKey,
 };
 
 use super::participation::Participation;
-use crate::core::{
+use crate::{
     Bucket,
     failure_detector::FailureTimeout,
     membership::{Moment, TagState},
@@ -16,7 +16,7 @@ use crate::core::{
 
 /// The result of a dial by this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core::membership) enum DialEnd {
+pub(in crate::membership) enum DialEnd {
     /// The peer answered.
     Answered,
     /// The peer answered as a member of another network, or with another id.
@@ -27,7 +27,7 @@ pub(in crate::core::membership) enum DialEnd {
 
 impl DialEnd {
     /// Returns the result as applications see it.
-    pub(in crate::core::membership) fn result(self) -> Result<(), FailKind> {
+    pub(in crate::membership) fn result(self) -> Result<(), FailKind> {
         match self {
             Self::Answered => Ok(()),
             Self::OtherNetwork => Err(FailKind::NotMember),
@@ -36,7 +36,7 @@ impl DialEnd {
     }
 
     /// Returns the stable lower-case name.
-    pub(in crate::core::membership) fn as_str(self) -> &'static str {
+    pub(in crate::membership) fn as_str(self) -> &'static str {
         match self {
             Self::Answered => "answered",
             Self::OtherNetwork => "other_network",
@@ -47,9 +47,9 @@ impl DialEnd {
 
 /// The result of a dial, and its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core::membership) struct Dialled {
-    pub(in crate::core::membership) at: Moment,
-    pub(in crate::core::membership) end: DialEnd,
+pub(in crate::membership) struct Dialled {
+    pub(in crate::membership) at: Moment,
+    pub(in crate::membership) end: DialEnd,
 }
 
 /// This node's record of one peer. It is immutable: an update replaces it, and readers keep the old
@@ -67,25 +67,25 @@ pub struct Entry {
     pub heard: Moment,
     /// Like `heard`, but excluding this node's own dials. It is [`Moment::NEVER`] if the peer was
     /// heard only by such dials.
-    pub(in crate::core::membership) relayed: Moment,
-    /// When the peer last answered a dial by this node, on the clock of [`Now::mono`](crate::core::Now::mono).
+    pub(in crate::membership) relayed: Moment,
+    /// When the peer last answered a dial by this node, on the clock of [`Now::mono`](crate::Now::mono).
     pub verified: Option<Duration>,
     /// The earliest time to verify the peer, if it is unverified.
-    pub(in crate::core::membership) verify_at: Moment,
+    pub(in crate::membership) verify_at: Moment,
     /// The result of the last dial since the peer entered the table.
-    pub(in crate::core::membership) last_dial: Option<Dialled>,
+    pub(in crate::membership) last_dial: Option<Dialled>,
     /// The rate limit on the peer's announcements.
-    pub(in crate::core::membership) author: Bucket,
+    pub(in crate::membership) author: Bucket,
     /// The announced failure timeout in milliseconds, as on the wire. It is cached because each
     /// poll of a link reads it.
-    pub(in crate::core::membership) timeout_millis: u32,
+    pub(in crate::membership) timeout_millis: u32,
     /// The announced watchers, cached because each scan of the table reads them.
-    pub(in crate::core) watchers: Option<Watchers>,
+    pub(crate) watchers: Option<Watchers>,
     /// The peer's part in failure detection, cached for the same scans.
-    pub(in crate::core::membership) participation: Participation,
+    pub(in crate::membership) participation: Participation,
     /// Whether the announcement has the hub tag, or has a tag set that may contain it. Searches for
     /// hubs skip all other entries.
-    pub(in crate::core) may_be_hub: bool,
+    pub(crate) may_be_hub: bool,
     /// Whether the announcement has its tag set.
     pub(crate) tags: TagState,
 }
@@ -118,13 +118,13 @@ impl Entry {
 
     /// Returns the entry with this result of its last dial.
     #[cfg(feature = "test-util")]
-    pub(crate) fn dialled(self, end: Result<(), FailKind>) -> Self {
+    pub fn dialled(self, end: Result<(), FailKind>) -> Self {
         let end = end.map_or_else(DialEnd::Failed, |()| DialEnd::Answered);
         Self { last_dial: Some(Dialled { at: Moment::at(Duration::ZERO), end }), ..self }
     }
 
     /// Returns the entry with the local state of `old`, which it replaces.
-    pub(in crate::core::membership) fn after(self, old: &Self) -> Self {
+    pub(in crate::membership) fn after(self, old: &Self) -> Self {
         Self {
             heard: self.heard.max(old.heard),
             relayed: self.relayed.max(old.relayed),
@@ -157,35 +157,35 @@ impl Entry {
     }
 
     /// Returns whether the peer names `node` as a watcher.
-    pub(in crate::core::membership) fn names(&self, node: &PublicKey) -> bool {
+    pub(in crate::membership) fn names(&self, node: &PublicKey) -> bool {
         self.watchers.is_some_and(|watchers| watchers.contains(node))
     }
 
     /// Returns the failure timeout that the peer asks for.
-    pub(in crate::core::membership) fn timeout(&self) -> FailureTimeout {
+    pub(in crate::membership) fn timeout(&self) -> FailureTimeout {
         FailureTimeout::new(Duration::from_millis(self.timeout_millis.into())).unwrap_or_default()
     }
 
     /// Estimates the last sign of life of a peer that came into doubt at `doubted_at`. Its
     /// neighbours have heard it until shortly before, which is later than its last announcement.
-    pub(in crate::core::membership) fn last_sign_of_life(&self, doubted_at: Moment) -> Moment {
+    pub(in crate::membership) fn last_sign_of_life(&self, doubted_at: Moment) -> Moment {
         let detection = self.timeout().step() + self.timeout().silence();
         self.heard.max(Moment::before(doubted_at.mono(), detection))
     }
 
     /// Returns the peer as applications see it while it is present.
-    pub(crate) fn peer(&self) -> Peer {
+    pub fn peer(&self) -> Peer {
         Peer::new(self.announcement.clone())
     }
 
     /// Returns whether the peer is hidden from applications until its tags arrive.
-    pub(crate) fn is_held(&self) -> bool {
+    pub fn is_held(&self) -> bool {
         matches!(self.tags, TagState::Held { .. })
     }
 
     /// Returns whether the peer is unverified and delivered its first announcement itself. The
     /// other peers in the table may then not know it.
-    pub(in crate::core::membership) fn is_self_introduced(&self) -> bool {
+    pub(in crate::membership) fn is_self_introduced(&self) -> bool {
         let is_heard = self.source == Source::Gossip && self.introducer == self.node_id();
         is_heard && self.verified.is_none()
     }
@@ -201,7 +201,7 @@ impl Entry {
     }
 
     /// Returns whether gossip delivers the peer's announcements on schedule, regardless of dials.
-    pub(in crate::core::membership) fn is_relayed(&self, now: Duration) -> bool {
+    pub(in crate::membership) fn is_relayed(&self, now: Duration) -> bool {
         self.relayed.age(now) <= self.overdue_after()
     }
 

@@ -12,10 +12,12 @@ macro_rules! order {
         $vis struct $name(Arc<Entry>);
 
         impl $name {
+            /// Wraps `entry`.
             $vis fn new(entry: &Arc<Entry>) -> Self {
                 Self(entry.clone())
             }
 
+            /// Returns the entry.
             $vis fn entry(&self) -> &Arc<Entry> {
                 &self.0
             }
@@ -47,7 +49,7 @@ macro_rules! order {
 
 order! {
     /// An entry that is ordered and looked up by the bytes of its id.
-    pub(crate) ById
+    pub ById
 }
 
 order! {

@@ -4,7 +4,7 @@ use id_proto::SignedAnnouncement;
 
 /// A level of participation. Each includes the lower ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::core::membership) enum Participation {
+pub(in crate::membership) enum Participation {
     /// The peer only announces itself, as another implementation may, so a missing refutation is no
     /// evidence of its failure.
     Announcing,
@@ -15,7 +15,7 @@ pub(in crate::core::membership) enum Participation {
 }
 
 impl Participation {
-    pub(in crate::core::membership) fn of(announcement: &SignedAnnouncement) -> Self {
+    pub(in crate::membership) fn of(announcement: &SignedAnnouncement) -> Self {
         match announcement.watchers() {
             Some(_) => Self::Watching,
             None if announcement.refutes() => Self::Refuting,

@@ -7,26 +7,23 @@ use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::{DecodeError, iroh_base::PublicKey};
 
-use crate::core::{
-    counters::{Named, named},
-    make_room,
-};
+use crate::{counters::Named, make_room, named};
 
 /// Maximum number of known authors with a recorded refusal, and of unknown ones. Origin: a guess;
 /// 64 kB in all, and an operator asks about a handful.
-pub(in crate::core::membership) const MAX_REFUSED: usize = 256;
+pub(in crate::membership) const MAX_REFUSED: usize = 256;
 
 /// A recorded refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core::membership) struct Refused {
-    pub(in crate::core::membership) reason: Refusal,
+pub(in crate::membership) struct Refused {
+    pub(in crate::membership) reason: Refusal,
     /// The peer that delivered the statement; `None` if it answered a dial.
-    pub(in crate::core::membership) by: Option<PublicKey>,
-    pub(in crate::core::membership) at: Duration,
+    pub(in crate::membership) by: Option<PublicKey>,
+    pub(in crate::membership) at: Duration,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(in crate::core::membership) struct Refusals {
+pub(in crate::membership) struct Refusals {
     known: BTreeMap<PublicKey, Refused>,
     unknown: BTreeMap<PublicKey, Refused>,
 }
@@ -34,7 +31,7 @@ pub(in crate::core::membership) struct Refusals {
 impl Refusals {
     /// Records a refusal. An author `is_known` if it is in the table, has a tombstone, or is
     /// configured.
-    pub(in crate::core::membership) fn note(
+    pub(in crate::membership) fn note(
         &mut self,
         author: PublicKey,
         is_known: bool,
@@ -46,14 +43,14 @@ impl Refusals {
     }
 
     /// Returns the author's last refusal.
-    pub(in crate::core::membership) fn last(&self, author: &PublicKey) -> Option<Refused> {
+    pub(in crate::membership) fn last(&self, author: &PublicKey) -> Option<Refused> {
         let both = [&self.known, &self.unknown].into_iter();
         both.filter_map(|recent| recent.get(author)).max_by_key(|it| it.at).copied()
     }
 
     /// Asserts the invariants that hold after every event.
     #[cfg(test)]
-    pub(in crate::core::membership) fn check_invariants(&self) {
+    pub(in crate::membership) fn check_invariants(&self) {
         assert!(self.known.len().max(self.unknown.len()) <= MAX_REFUSED);
     }
 }

@@ -8,11 +8,11 @@ use super::{
     Table,
     budgets::{Budget, Budgets},
 };
-use crate::core::membership::{Refusal, event::Provenance};
+use crate::membership::{Refusal, event::Provenance};
 
 impl Budgets {
     /// Verifies a signature, unless the sender has exhausted its budget for bad signatures.
-    pub(in crate::core::membership) fn verify<T: Statement + Clone + 'static>(
+    pub(in crate::membership) fn verify<T: Statement + Clone + 'static>(
         &mut self,
         statement: Unverified<T>,
         via: Provenance,

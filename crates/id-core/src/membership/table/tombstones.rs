@@ -9,7 +9,7 @@ use std::{
 use id_proto::{Statement, iroh_base::PublicKey, limits};
 
 use super::{Dialled, Entry};
-use crate::core::{
+use crate::{
     Bucket,
     membership::{
         Removal,
@@ -19,7 +19,7 @@ use crate::core::{
 
 /// Maximum number of tombstones. Origin: an eighth of the table; 2 MiB. A network of 20,000 peers
 /// with a mean stay of an hour has 4,000 leaves in a tombstone's twelve minutes.
-pub(in crate::core::membership) const MAX_DEPARTED: usize = 8192;
+pub(in crate::membership) const MAX_DEPARTED: usize = 8192;
 
 /// How much longer a tombstone lasts than an announcement's lifetime. The clocks of the author and
 /// of the replaying peer may each be off in either direction.
@@ -33,12 +33,12 @@ const SMALL: usize = 256;
 const SHOW_GAP: Duration = Duration::from_secs(1);
 /// Maximum number of tombstones in a snapshot: the highest ranks, newest first. Origin: half of the
 /// total, since two snapshots exist while a reader holds the old one.
-pub(in crate::core::membership) const MAX_SHOWN: usize = MAX_DEPARTED / 2;
+pub(in crate::membership) const MAX_SHOWN: usize = MAX_DEPARTED / 2;
 
 /// How well a peer was known when it was removed. Keys are free, so leaves of Sybil identities must
 /// not displace the tombstones of real peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::core::membership) enum TombstoneRank {
+pub(in crate::membership) enum TombstoneRank {
     /// Only its leave was received.
     Stranger,
     /// It was in the table, but unverified.
@@ -48,22 +48,22 @@ pub(in crate::core::membership) enum TombstoneRank {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(in crate::core::membership) struct Tombstone {
-    pub(in crate::core::membership) seq: u64,
+pub(in crate::membership) struct Tombstone {
+    pub(in crate::membership) seq: u64,
     /// The remaining rate limit on the peer's announcements.
-    pub(in crate::core::membership) author: Bucket,
+    pub(in crate::membership) author: Bucket,
     rank: TombstoneRank,
-    pub(in crate::core::membership) reason: Removal,
-    pub(in crate::core::membership) last_dial: Option<Dialled>,
-    pub(in crate::core::membership) at: Duration,
-    pub(in crate::core::membership) until: Duration,
+    pub(in crate::membership) reason: Removal,
+    pub(in crate::membership) last_dial: Option<Dialled>,
+    pub(in crate::membership) at: Duration,
+    pub(in crate::membership) until: Duration,
 }
 
 /// A snapshot of the tombstones, for views.
-pub(in crate::core::membership) type TombstoneSnapshot = Arc<BTreeMap<PublicKey, Tombstone>>;
+pub(in crate::membership) type TombstoneSnapshot = Arc<BTreeMap<PublicKey, Tombstone>>;
 
 #[derive(Debug, Default)]
-pub(in crate::core::membership) struct Tombstones {
+pub(in crate::membership) struct Tombstones {
     max: usize,
     gone: BTreeMap<PublicKey, Tombstone>,
     /// The eviction order: lowest rank first, then oldest.
@@ -74,25 +74,25 @@ pub(in crate::core::membership) struct Tombstones {
 }
 
 impl Tombstones {
-    pub(in crate::core::membership) fn new(max: usize) -> Self {
+    pub(in crate::membership) fn new(max: usize) -> Self {
         Self { max, ..Self::default() }
     }
 
-    pub(in crate::core::membership) fn get(&self, peer: &PublicKey) -> Option<&Tombstone> {
+    pub(in crate::membership) fn get(&self, peer: &PublicKey) -> Option<&Tombstone> {
         self.gone.get(peer)
     }
 
-    pub(in crate::core::membership) fn contains(&self, peer: &PublicKey) -> bool {
+    pub(in crate::membership) fn contains(&self, peer: &PublicKey) -> bool {
         self.gone.contains_key(peer)
     }
 
     /// Returns whether the peer was removed for silence.
-    pub(in crate::core::membership) fn fell_silent(&self, peer: &PublicKey) -> bool {
+    pub(in crate::membership) fn fell_silent(&self, peer: &PublicKey) -> bool {
         self.gone.get(peer).is_some_and(|gone| gone.reason.is_silence())
     }
 
     /// Returns a snapshot. If there are many tombstones, it may be a second old.
-    pub(in crate::core::membership) fn snapshot(&mut self, now: Duration) -> TombstoneSnapshot {
+    pub(in crate::membership) fn snapshot(&mut self, now: Duration) -> TombstoneSnapshot {
         let is_due = self.gone.len() <= SMALL || now >= self.shown_at + SHOW_GAP;
         if self.changed && is_due {
             let last = self.order.iter().rev().take(MAX_SHOWN);
@@ -104,14 +104,14 @@ impl Tombstones {
     }
 
     /// Returns the rate limit that applies to the peer's announcements if it returns.
-    pub(in crate::core::membership) fn author(&self, peer: &PublicKey) -> Bucket {
+    pub(in crate::membership) fn author(&self, peer: &PublicKey) -> Bucket {
         self.gone.get(peer).map_or_else(Bucket::default, |gone| gone.author)
     }
 
     /// Adds a tombstone for a removed entry. It lasts until all of the peer's announcements have
     /// expired, assuming the lifetime of the last one. For an unverified peer that did not leave,
     /// it lasts only until that last one expires.
-    pub(in crate::core::membership) fn remember(
+    pub(in crate::membership) fn remember(
         &mut self,
         entry: &Entry,
         seq: u64,
@@ -139,12 +139,7 @@ impl Tombstones {
 
     /// Adds a tombstone for a peer that was not in the table. Its announcements' lifetime is
     /// unknown, so the default is assumed.
-    pub(in crate::core::membership) fn remember_stranger(
-        &mut self,
-        peer: PublicKey,
-        seq: u64,
-        now: Now,
-    ) {
+    pub(in crate::membership) fn remember_stranger(&mut self, peer: PublicKey, seq: u64, now: Now) {
         let gone = Tombstone {
             seq,
             author: self.author(&peer),
@@ -157,7 +152,7 @@ impl Tombstones {
         self.insert(peer, gone);
     }
 
-    pub(in crate::core::membership) fn expire(&mut self, now: Now) {
+    pub(in crate::membership) fn expire(&mut self, now: Now) {
         let Self { gone, order, changed, .. } = self;
         gone.retain(|peer, it| {
             let keep = now.mono < it.until;
@@ -193,7 +188,7 @@ impl Tombstones {
 
     /// Asserts the invariants that hold after every event.
     #[cfg(test)]
-    pub(in crate::core::membership) fn check_invariants(&self) {
+    pub(in crate::membership) fn check_invariants(&self) {
         let order = self.gone.iter().map(|(peer, gone)| (gone.rank, gone.at, *peer));
         assert_eq!(order.collect::<BTreeSet<_>>(), self.order);
         assert!(self.gone.len() <= self.max);

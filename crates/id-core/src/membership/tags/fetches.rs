@@ -14,7 +14,7 @@ use id_proto::{
 };
 
 use super::slots::N_SLOTS;
-use crate::core::{
+use crate::{
     Bucket, PeerBuckets, Rate, make_room,
     membership::{
         SyncEnd, Table,
@@ -59,12 +59,15 @@ const MAX_EXAMINED: usize = 4 * MAX_REQUESTED_SETS;
 
 /// A request that the driver must send. It reports the sets, and then the end exactly once.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TagRequest {
-    pub(crate) id: u64,
-    pub(crate) source: PublicKey,
-    pub(crate) wanted: Vec<(PublicKey, TagDigest)>,
+pub struct TagRequest {
+    /// The number by which the driver reports the results.
+    pub id: u64,
+    /// The peer that gets the request.
+    pub source: PublicKey,
+    /// The author and digest of each requested set of tags.
+    pub wanted: Vec<(PublicKey, TagDigest)>,
     /// How long the source should wait for sets that it lacks.
-    pub(crate) wait: Duration,
+    pub wait: Duration,
 }
 
 /// An announcement whose set is missing, and the ways to obtain it.

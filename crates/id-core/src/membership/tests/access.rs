@@ -5,7 +5,7 @@ use std::sync::Arc;
 use id_proto::{GossipMessage, PeerEntry, Source, iroh_base::PublicKey};
 
 use super::fixture::{Peer, World, asked_for_table, forgotten, millis, probed, secs, unverified};
-use crate::core::{
+use crate::{
     AccessList,
     interface::{Input, Output},
     membership::{Membership, Refusal, RemovalReason, SyncEnd},

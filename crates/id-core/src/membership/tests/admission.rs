@@ -9,7 +9,7 @@ use super::{
     fixture::{Peer, World, forge, gossip_message, millis, secret, secs},
     recalls::recalled,
 };
-use crate::core::{
+use crate::{
     interface::{Input, Output},
     membership::{News, Refusal},
 };

@@ -11,7 +11,7 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, probed, secs, unverified};
-use crate::core::{
+use crate::{
     interface::Input,
     membership::{Refusal, SyncEnd},
 };
@@ -52,7 +52,7 @@ fn read(world: &mut World, n: usize, is_real: impl Fn(usize) -> bool) -> (usize,
         real.extend(is_real(seed).then_some((announcement.node_id, announcement)));
         while seed % PAGE == 0 && world.node.pauses_sync(&by) {
             let peer = pending.remove(0);
-            let answer = real.get(&peer).map(unverified).ok_or(id_client::FailKind::Timeout);
+            let answer = real.get(&peer).map(unverified).ok_or(id_proto::FailKind::Timeout);
             pending.extend(probed(&world.handle(Input::Probed { peer, answer })));
             n_dials += 1;
         }
@@ -125,7 +125,7 @@ fn silent_sample_is_dialled_three_times_and_earns_nothing() {
         // Another entry keeps the responder's record from expiring.
         world.node.audits.on_added(by, by, world.now.mono);
         for peer in sync_again(&mut world, secs(100)) {
-            world.handle(Input::Probed { peer, answer: Err(id_client::FailKind::Timeout) });
+            world.handle(Input::Probed { peer, answer: Err(id_proto::FailKind::Timeout) });
             sampled.insert(peer);
             n_dials += 1;
         }

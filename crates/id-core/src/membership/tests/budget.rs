@@ -7,7 +7,7 @@ use id_proto::{PeerAnnouncement, SignedAnnouncement, Statement, iroh_base::Publi
 use super::fixture::{
     Peer, World, announced, facts, forge, gossip_message, millis, secret, secs, unverified,
 };
-use crate::core::{
+use crate::{
     Bucket, Rate,
     interface::{Input, Output},
     membership::{

@@ -6,7 +6,7 @@ use super::{
     fixture::{Peer, World, outputs_of, probed, secs},
     recalls::recalled,
 };
-use crate::core::interface::Input;
+use crate::interface::Input;
 
 fn judge() -> World {
     World::settled_with(|config| config.verify_gap = Some(secs(3600)))

@@ -7,7 +7,7 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, secs};
-use crate::core::{
+use crate::{
     interface::Input,
     membership::{Checkpoint, Checkpoints},
 };

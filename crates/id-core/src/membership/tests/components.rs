@@ -8,8 +8,8 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, UNIX_START, secs};
-use crate::core::failure_detector::FailureTimeout;
-use crate::core::membership::{
+use crate::failure_detector::FailureTimeout;
+use crate::membership::{
     ConfiguredPeers, Entry, Moment, Neighbours, Now, Table, Verifier, neighbours::Silence,
 };
 

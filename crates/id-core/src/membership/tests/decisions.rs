@@ -9,7 +9,7 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, UNIX_START, announced, config, facts, millis, secret, secs};
-use crate::core::{
+use crate::{
     failure_detector::Findings,
     membership::{
         Announcer, Budgets, ConfiguredPeers, Entry, Moment, Neighbours, Now, Outbox, Refusal,

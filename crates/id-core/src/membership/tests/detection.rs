@@ -8,7 +8,7 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, announced, forgotten, millis, outputs_of, probed, secs};
-use crate::core::{
+use crate::{
     interface::{Input, Output, TopicOutput},
     membership::{DialReason, MembershipConfig, Refusal, RemovalReason, SyncEnd},
 };

@@ -10,7 +10,7 @@ use id_proto::{
 use super::fixture::{
     UNIX_START, World, announced, config, facts, forge, gossip_message, millis, secret, secs, start,
 };
-use crate::core::{
+use crate::{
     interface::{Input, Output, TopicOutput},
     membership::{Membership, Now, OwnFacts, floor_without_record},
 };

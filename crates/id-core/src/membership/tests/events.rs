@@ -1,14 +1,17 @@
 //! The peer events that applications receive.
 
+use id_proto::PeerEvent;
+
 use super::{
     detection::network,
     fixture::{Peer, World, secs},
 };
-use crate::core::{PeerEvent, interface::Input};
+use crate::interface::Input;
 
 /// Returns the events of the last input, each with the peer's seed.
 pub(super) fn told(world: &mut World) -> Vec<(&'static str, u16)> {
-    let who = |peer: &crate::Peer| (1..20).find(|seed| Peer::new(*seed).id() == peer.id).unwrap();
+    let who =
+        |peer: &id_proto::Peer| (1..20).find(|seed| Peer::new(*seed).id() == peer.id).unwrap();
     let name = |event| match event {
         PeerEvent::Up(entry) => ("up", who(&entry)),
         PeerEvent::Changed(entry) => ("changed", who(&entry)),
@@ -85,9 +88,9 @@ fn suspect_that_answers_a_dial_is_reported_back() {
 #[test]
 fn denied_peer_is_reported_lost() {
     let (mut world, peers) = network(1);
-    let list = crate::core::access::AccessList {
+    let list = crate::access::AccessList {
         deny: [peers[0].id()].into(),
-        ..crate::core::access::AccessList::default()
+        ..crate::access::AccessList::default()
     };
     world.handle(Input::AccessChanged(std::sync::Arc::new(list)));
     assert_eq!(told(&mut world), [("lost", 1)]);

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use id_client::FailKind;
-use id_proto::{Network, PeerState};
+use id_proto::{FailKind, Network, PeerState};
 
 use super::fixture::{Peer, World, forgotten, millis, outputs_of, probed, secret, secs};
-use crate::core::{
+use crate::{
     interface::Input,
     membership::{Refusal, RemovalReason},
 };
@@ -295,7 +294,7 @@ fn wall_clock_jump_expires_no_peers() {
 fn lost_permanent_member_is_listed_until_it_is_forgotten() {
     let (mut world, mut member, mut guest) = (World::settled(), Peer::new(1), Peer::new(2));
     let network = id_proto::Network::derive("office", "s").unwrap();
-    let roster = crate::core::roster::Roster::found(&network, member.id(), &secret(9), 0).unwrap();
+    let roster = crate::roster::Roster::found(&network, member.id(), &secret(9), 0).unwrap();
     let lost =
         |peer: &mut Peer| (peer.announce(world.now), PeerState::Lost.into(), secs(100 * 3600));
     let known = vec![lost(&mut member), lost(&mut guest)];

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use id_client::{AddressPolicy, FailKind};
 use id_proto::{
-    AuthorBudget, Explanation, GossipMessage, Leave, Network, SignedAnnouncement, Source,
+    AddressPolicy, AuthorBudget, Explanation, FailKind, GossipMessage, Leave, Network,
+    SignedAnnouncement, Source,
     iroh_base::{PublicKey, TransportAddr},
 };
 
 use super::fixture::{
     Peer, VERIFY_GAP, World, forge, gossip_message, outputs_of, probed, secret, secs,
 };
-use crate::core::{
+use crate::{
     interface::Input,
     membership::{
         Refusal,

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use id_client::FailKind;
 use id_proto::{
-    Extensions, GossipMessage, Leave, Network, PeerAnnouncement, PeerEntry, SignedAnnouncement,
-    SignedLeave, Source, Statement, Tags, UnverifiedAnnouncement,
+    Extensions, FailKind, GossipMessage, Leave, Network, PeerAnnouncement, PeerEntry, PeerEvent,
+    SignedAnnouncement, SignedLeave, Source, Statement, Tags, UnverifiedAnnouncement,
     iroh_base::{PublicKey, SecretKey},
 };
 
-use crate::core::{
-    PeerEvent,
+use crate::{
     failure_detector::Findings,
     interface::{Input, Output, TopicOutput},
     membership::{
@@ -19,9 +17,9 @@ use crate::core::{
 };
 
 /// Unix time at the zero of the node's own clock.
-pub(in crate::core::membership) const UNIX_START: Duration = Duration::from_secs(1_800_000_000);
+pub(in crate::membership) const UNIX_START: Duration = Duration::from_secs(1_800_000_000);
 
-pub(in crate::core::membership) const fn secs(n: u64) -> Duration {
+pub(in crate::membership) const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
@@ -70,21 +68,21 @@ impl Membership {
 
 /// A scripted peer.
 #[derive(Debug, Clone)]
-pub(in crate::core::membership) struct Peer {
-    pub(in crate::core::membership) key: SecretKey,
-    pub(in crate::core::membership) interval_secs: u32,
-    pub(in crate::core::membership) network: Network,
-    pub(in crate::core::membership) seq: u64,
+pub(in crate::membership) struct Peer {
+    pub(in crate::membership) key: SecretKey,
+    pub(in crate::membership) interval_secs: u32,
+    pub(in crate::membership) network: Network,
+    pub(in crate::membership) seq: u64,
 }
 
 impl Peer {
     /// Creates the peer for `seed`. Seed 0 is the node under test.
-    pub(in crate::core::membership) fn new(seed: u16) -> Self {
+    pub(in crate::membership) fn new(seed: u16) -> Self {
         assert_ne!(seed, 0);
         Self { key: secret(seed), interval_secs: 30, network: Network::public(), seq: 100 }
     }
 
-    pub(in crate::core::membership) fn id(&self) -> PublicKey {
+    pub(in crate::membership) fn id(&self) -> PublicKey {
         self.key.public()
     }
 
@@ -108,12 +106,12 @@ impl Peer {
         SignedAnnouncement::sign_with(draft, Extensions::new(&Tags::default()), &self.key).unwrap()
     }
 
-    pub(in crate::core::membership) fn announce(&mut self, now: Now) -> SignedAnnouncement {
+    pub(in crate::membership) fn announce(&mut self, now: Now) -> SignedAnnouncement {
         let draft = self.draft(now);
         self.sign(draft)
     }
 
-    pub(in crate::core::membership) fn leave(&mut self, now: Now) -> SignedLeave {
+    pub(in crate::membership) fn leave(&mut self, now: Now) -> SignedLeave {
         self.seq += 1;
         let leave = Leave {
             node_id: self.id(),

@@ -5,7 +5,7 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, forge, gossip_message, millis, secret, secs};
-use crate::core::{
+use crate::{
     interface::{Input, Output},
     membership::{Refusal, table::budgets::MAX_BUDGETED_PEERS},
 };

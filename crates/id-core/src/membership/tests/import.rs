@@ -9,7 +9,7 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, VERIFY_GAP, World, forge, forgotten, outputs_of, probed, secret, secs};
-use crate::core::{
+use crate::{
     AccessList,
     interface::{Input, Output, TopicOutput},
     membership::{

@@ -10,7 +10,7 @@ use id_proto::{
 use super::fixture::{
     Peer, World, announced, forge, forgotten, gossip_message, millis, probed, secret, secs,
 };
-use crate::core::{
+use crate::{
     interface::{Input, Output, TopicOutput},
     membership::{
         Entry, Now, Refusal, Removal, RemovalReason,

@@ -6,7 +6,7 @@ use super::{
     events::told,
     fixture::{Peer, World, forge, gossip_message, outputs_of, secs},
 };
-use crate::core::membership::Removal;
+use crate::membership::Removal;
 
 /// Returns a node of a private network that has lost a peer.
 fn with_lost() -> (World, Peer) {

@@ -6,7 +6,7 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, secret};
-use crate::core::roster::Roster;
+use crate::roster::Roster;
 
 #[test]
 fn reservation_removes_the_peer_that_had_the_name() {

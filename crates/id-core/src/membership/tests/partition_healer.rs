@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use id_client::FailKind;
-use id_proto::iroh_base::PublicKey;
+use id_proto::{FailKind, iroh_base::PublicKey};
 
 use super::fixture::{Peer, World, announced, asked_for_table, outputs_of, probed, secs};
-use crate::core::{
+use crate::{
     interface::{Input, Output},
     membership::{DialReason, SyncEnd, peers::MAX_LOST},
     roster::ReservedNames,

@@ -2,15 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use id_client::FailKind;
 use id_proto::{
-    GossipMessage, SignedAnnouncement,
+    FailKind, GossipMessage, SignedAnnouncement,
     iroh_base::{EndpointAddr, TransportAddr},
 };
 use proptest::prelude::*;
 
 use super::fixture::{Peer, World, facts, forgotten, millis, secret, unverified};
-use crate::core::{
+use crate::{
     AccessList,
     interface::{Input, Output, TopicOutput},
     membership::{OwnFacts, RemovalReason, SyncEnd},

@@ -11,7 +11,7 @@ use super::{
     detection::network,
     fixture::{Peer, World, announced, forge, gossip_message, outputs_of, secs},
 };
-use crate::core::{
+use crate::{
     interface::{Output, TopicOutput},
     membership::{Refusal, Removal},
 };

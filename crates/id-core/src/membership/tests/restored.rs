@@ -8,7 +8,7 @@ use super::{
     events::told,
     fixture::{Peer, World, facts, secs},
 };
-use crate::core::{
+use crate::{
     interface::Input,
     membership::{OwnFacts, SavedState, SyncEnd, stated},
 };

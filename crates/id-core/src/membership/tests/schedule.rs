@@ -10,7 +10,7 @@ use id_proto::{
 use super::fixture::{
     Peer, World, announced, config, facts, millis, outputs_of, secret, secs, start,
 };
-use crate::core::{
+use crate::{
     interface::{Input, Output, TopicOutput},
     membership::{OwnFacts, Refusal},
 };

@@ -6,7 +6,7 @@ use id_proto::GossipMessage;
 use proptest::prelude::*;
 
 use super::fixture::{World, announced, config, facts, secret, secs, start};
-use crate::core::{
+use crate::{
     interface::{Input, Output, TopicOutput},
     membership::{
         Now,
@@ -22,7 +22,7 @@ fn at(unix_millis: u64) -> Now {
 
 impl Seq {
     fn next_into(&mut self, now: Now, outputs: &mut Vec<Output>) -> u64 {
-        let mut out = crate::core::membership::Outbox::default();
+        let mut out = crate::membership::Outbox::default();
         let next = self.next(now, &mut out);
         outputs.extend(out.outputs);
         next

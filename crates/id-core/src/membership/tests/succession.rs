@@ -9,7 +9,7 @@ use super::{
     events::told,
     fixture::{Peer, World, secs},
 };
-use crate::core::{interface::Input, membership::SyncEnd};
+use crate::{interface::Input, membership::SyncEnd};
 
 /// Seeds of two identities with one name.
 const OLD: u16 = 10;

@@ -6,16 +6,15 @@ use std::{
     time::Duration,
 };
 
-use id_client::FailKind;
 use id_proto::{
-    GossipMessage, Network, PeerAnnouncement, PeerEntry, SignedAnnouncement, Source,
+    FailKind, GossipMessage, Network, PeerAnnouncement, PeerEntry, SignedAnnouncement, Source,
     UnverifiedAnnouncement,
     iroh_base::{PublicKey, SecretKey, TransportAddr},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::fixture::{facts, secret, secs, start};
-use crate::core::{
+use crate::{
     interface::{Input, Output},
     membership::{Membership, MembershipConfig, Now, RemovalReason, table::budgets::quota},
 };

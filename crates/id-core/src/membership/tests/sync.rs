@@ -3,7 +3,7 @@
 use id_proto::{PeerEntry, Source, iroh_base::PublicKey};
 
 use super::fixture::{Peer, World, asked_for_table, millis, outputs_of, secret, secs};
-use crate::core::{
+use crate::{
     interface::Input,
     membership::{Refusal, SyncEnd},
 };

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use id_proto::{Source, iroh_base::PublicKey};
 
 use super::fixture::{Peer, World, forgotten, millis, secret, secs, unverified};
-use crate::core::{
+use crate::{
     interface::{Input, Output},
     membership::{
         Entry, Moment, News, Refusal, RemovalReason,

@@ -11,7 +11,7 @@ use super::{
     events::told,
     fixture::{Peer, World, millis, secs},
 };
-use crate::core::{
+use crate::{
     interface::Input,
     membership::{
         SyncEnd, TagRequest,

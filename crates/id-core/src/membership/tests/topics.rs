@@ -3,14 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    GossipMessage, Network, NetworkTag, PeerState, SignedAnnouncement, SignedSuspicion, Suspicion,
-    iroh_base::PublicKey,
+    GossipMessage, Network, NetworkTag, PeerEvent, PeerState, SignedAnnouncement, SignedSuspicion,
+    Suspicion, iroh_base::PublicKey,
 };
 use rand::{SeedableRng, rngs::StdRng};
 
 use super::fixture::{Peer, World, millis, secs};
-use crate::core::{
-    PeerEvent,
+use crate::{
     interface::{Input, Output, TopicOutput},
     keyring::Restrictions,
     membership::{MembershipConfig, Refusal, SyncEnd, View},
@@ -70,7 +69,7 @@ impl Office {
                     self.broadcasts.push((tag, GossipMessage::decode(&bytes).unwrap()))
                 }
                 Output::Probe(addr) => {
-                    let answer = Err(id_client::FailKind::Timeout);
+                    let answer = Err(id_proto::FailKind::Timeout);
                     node.take(Input::Probed { peer: addr.id, answer }, *now);
                 }
                 _ => {}

@@ -5,16 +5,15 @@ use std::{
     time::Duration,
 };
 
-use id_client::{AddressPolicy, FailKind};
 use id_proto::{
-    Network, SignedAnnouncement,
+    AddressPolicy, FailKind, Network, SignedAnnouncement,
     iroh_base::{PublicKey, TransportAddr},
 };
 
 use super::fixture::{
     Peer, VERIFY_GAP, World, forgotten, outputs_of, probed, secret, secs, unverified,
 };
-use crate::core::{
+use crate::{
     interface::{Input, Output},
     membership::{DialReason, RemovalReason, SyncEnd},
 };

@@ -2,14 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::{PeerEntry, PeerState, SignedAnnouncement, StatedPeer, iroh_base::PublicKey};
+use id_proto::{Peer, PeerEntry, PeerState, SignedAnnouncement, StatedPeer, iroh_base::PublicKey};
 
-use crate::core::{
-    Peer,
-    membership::{
-        Entry, Moment, View,
-        peers::{GonePeer, REUNION_TIME, Record, RecordState, Records},
-    },
+use crate::membership::{
+    Entry, Moment, View,
+    peers::{GonePeer, REUNION_TIME, Record, RecordState, Records},
 };
 
 /// Returns the suspected, gone and revoked peers of a view in wire form, with their ages at `now`.
@@ -38,7 +35,7 @@ impl View {
     }
 
     /// Returns the gone peers, sorted by node id.
-    pub(crate) fn gone(&self) -> impl Iterator<Item = GonePeer<'_>> {
+    pub fn gone(&self) -> impl Iterator<Item = GonePeer<'_>> {
         self.records().absent(RecordState::is_gone)
     }
 
@@ -64,7 +61,7 @@ impl View {
     }
 
     /// Returns a gone or retired peer.
-    pub(crate) fn absent(&self, peer: &PublicKey) -> Option<GonePeer<'_>> {
+    pub fn absent(&self, peer: &PublicKey) -> Option<GonePeer<'_>> {
         self.records().get(peer)?.absent()
     }
 
@@ -117,7 +114,7 @@ impl View {
 
     /// Returns whether the node has a responsive neighbour and has completed its first sync,
     /// including the tags.
-    pub(crate) fn has_joined(&self) -> bool {
+    pub fn has_joined(&self) -> bool {
         self.knowledge.has_joined && !self.isolated && !self.knowledge.tags.delays_join
     }
 
@@ -127,7 +124,7 @@ impl View {
     }
 
     /// Describes a recent refusal at a neighbour limit, for operators.
-    pub(crate) fn neighbour_limit(&self) -> Option<String> {
+    pub fn neighbour_limit(&self) -> Option<String> {
         match self.knowledge.neighbour_limit? {
             node if node == self.own.node_id => Some("neighbour limit reached".to_owned()),
             node => {
@@ -137,12 +134,12 @@ impl View {
     }
 
     /// Returns the last entry of a gone peer.
-    pub(crate) fn gone_entry(&self, peer: &PublicKey) -> Option<&Arc<Entry>> {
+    pub fn gone_entry(&self, peer: &PublicKey) -> Option<&Arc<Entry>> {
         self.records().get_if(peer, RecordState::is_gone).map(Record::entry)
     }
 
     /// Returns whether the peer has sent a leave and was not heard since.
-    pub(crate) fn has_left(&self, peer: &PublicKey) -> bool {
+    pub fn has_left(&self, peer: &PublicKey) -> bool {
         self.records().get_if(peer, |it| it == RecordState::Left).is_some()
     }
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use id_proto::{NetworkTag, SignedAnnouncement, iroh_base::PublicKey};
 
-use crate::core::membership::{Entry, Membership, View};
+use crate::membership::{Entry, Membership, View};
 
-/// A snapshot of one [topic](crate::core::membership::topics).
+/// A snapshot of one [topic](crate::membership::topics).
 #[derive(Debug, Clone)]
-pub(in crate::core::membership) struct TopicSnapshot {
+pub(in crate::membership) struct TopicSnapshot {
     own: SignedAnnouncement,
     is_removed: bool,
     is_filling: bool,
@@ -19,7 +19,7 @@ pub(in crate::core::membership) struct TopicSnapshot {
 
 impl Membership {
     /// Returns the topics for a view, or none if all peers are in the only one.
-    pub(in crate::core::membership) fn topic_snapshots(&self) -> Vec<TopicSnapshot> {
+    pub(in crate::membership) fn topic_snapshots(&self) -> Vec<TopicSnapshot> {
         let is_mixed = self.topics.len() > 1 || self.topics[0].n_peers < self.table.len();
         let topics = self.topics.iter().filter(|_| is_mixed).map(|it| TopicSnapshot {
             own: self.announcer.own_in(it.tag).clone(),
@@ -38,12 +38,12 @@ impl View {
     }
 
     /// Returns whether the node uses or accepts the secret with this tag.
-    pub(crate) fn accepts(&self, tag: NetworkTag) -> bool {
+    pub fn accepts(&self, tag: NetworkTag) -> bool {
         self.topic(tag).map_or(tag == self.own.network_tag, |it| !it.is_removed)
     }
 
     /// Returns the peer's announcement in a topic.
-    pub(crate) fn entry_in(&self, tag: NetworkTag, peer: &PublicKey) -> Option<&Arc<Entry>> {
+    pub fn entry_in(&self, tag: NetworkTag, peer: &PublicKey) -> Option<&Arc<Entry>> {
         self.copy_of(self.entry(peer)?, tag)
     }
 
@@ -56,7 +56,7 @@ impl View {
     }
 
     /// Returns the tag of each visible peer that has no announcement in this topic.
-    pub(crate) fn omitted_in(&self, tag: NetworkTag) -> impl Iterator<Item = NetworkTag> {
+    pub fn omitted_in(&self, tag: NetworkTag) -> impl Iterator<Item = NetworkTag> {
         let entries = if self.knowledge.topics.is_empty() { &[][..] } else { &self.entries };
         let omitted =
             entries.iter().filter(move |it| !it.is_held() && self.copy_of(it, tag).is_none());
@@ -64,7 +64,7 @@ impl View {
     }
 
     /// Returns whether known peers are still announcing themselves in a topic for the first time.
-    pub(crate) fn has_filling_topic(&self) -> bool {
+    pub fn has_filling_topic(&self) -> bool {
         self.knowledge.topics.iter().any(|it| it.is_filling)
     }
 
@@ -75,7 +75,7 @@ impl View {
     /// client that holds both secrets merges the lists. Once the new topic has filled, neither do
     /// the peers that lag, because waiting cannot help. A client without former tags reads their
     /// number from the status instead; any other client assumes that its list includes them.
-    pub(crate) fn is_changing_for(&self, tag: NetworkTag, former: &[NetworkTag]) -> bool {
+    pub fn is_changing_for(&self, tag: NetworkTag, former: &[NetworkTag]) -> bool {
         let is_lagging = |it: NetworkTag| !self.accepts(it) && !former.contains(&it);
         !self.accepts(tag)
             || (self.has_filling_topic() || !former.is_empty())
@@ -85,7 +85,7 @@ impl View {
     /// Returns the view for the holders of one secret, or `None` if the node has left that secret's
     /// topic. Unless the secret was removed, the view includes the peers that are still on a
     /// removed secret whose tag passes `is_known`.
-    pub(crate) fn under(
+    pub fn under(
         self: &Arc<Self>,
         tag: NetworkTag,
         is_known: impl Fn(NetworkTag) -> bool,

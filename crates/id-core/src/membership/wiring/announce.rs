@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use id_proto::{NetworkTag, Tags, iroh_base::PublicKey};
 
-use crate::core::{
+use crate::{
     failure_detector::FailureTimeout,
     membership::{Input, Membership, Now, announce::Audience},
 };
 
 impl Membership {
     /// Broadcasts an announcement if one is due, and passes the resulting digests on.
-    pub(in crate::core::membership) fn announce(&mut self, now: Now) {
+    pub(in crate::membership) fn announce(&mut self, now: Now) {
         let audience = match (self.is_isolated(), self.neighbours().is_empty()) {
             (false, _) => Audience::Responsive,
             (true, false) => Audience::Silent,
@@ -47,12 +47,12 @@ impl Membership {
     }
 
     /// Sets the tags before the first broadcast.
-    pub(crate) fn begin_with_tags(&mut self, tags: Tags, now: Now) {
+    pub fn begin_with_tags(&mut self, tags: Tags, now: Now) {
         self.announcer.begin_with_tags(tags, &self.table, now, &mut self.out);
     }
 
     /// Returns the newest keyring version that this node announces.
-    pub(crate) fn keyring(&self) -> Option<u64> {
+    pub fn keyring(&self) -> Option<u64> {
         self.announcer.keyring()
     }
 

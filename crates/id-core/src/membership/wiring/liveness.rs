@@ -6,7 +6,7 @@ use id_proto::{
     NetworkTag, Suspicion, UnverifiedRetraction, UnverifiedSuspicion, iroh_base::PublicKey,
 };
 
-use crate::core::{
+use crate::{
     failure_detector::{Findings, LinkCounters},
     membership::{
         Budget, DialReason, Membership, Now, Output, Refusal, Removal,
@@ -19,7 +19,7 @@ use crate::core::{
 
 impl Membership {
     /// Passes an input to failure detection, and performs the decisions in order.
-    pub(in crate::core::membership) fn judge<T>(
+    pub(in crate::membership) fn judge<T>(
         &mut self,
         now: Now,
         input: impl FnOnce(&mut Liveness, &mut Situation<'_>) -> T,
@@ -74,12 +74,7 @@ impl Membership {
     }
 
     /// Handles evidence that the peer was alive at `at`. It must be part of a [`Self::transition`].
-    pub(in crate::core::membership) fn on_refutation(
-        &mut self,
-        peer: PublicKey,
-        at: Duration,
-        now: Now,
-    ) {
+    pub(in crate::membership) fn on_refutation(&mut self, peer: PublicKey, at: Duration, now: Now) {
         self.take_leave(&peer);
         if self.liveness.on_alive(peer, at, &self.table, &mut self.budgets, now.mono) {
             self.peers.apply(&peer, Evidence::Acquittal, now.mono);
@@ -87,7 +82,7 @@ impl Membership {
     }
 
     /// Runs the timers of suspicions and challenges, and renews this node's watchers after a change.
-    pub(in crate::core::membership) fn detect_failures(&mut self, now: Now) {
+    pub(in crate::membership) fn detect_failures(&mut self, now: Now) {
         self.judge(now, Liveness::resolve_suspicions);
         if let Some(survey) = self.liveness.survey(&self.table, &self.peers, &self.topics, now.mono)
         {
@@ -119,7 +114,7 @@ impl Membership {
         self.judge(now, Liveness::run_challenges);
     }
 
-    pub(in crate::core::membership) fn admit_suspicion(
+    pub(in crate::membership) fn admit_suspicion(
         &mut self,
         tag: NetworkTag,
         suspicion: UnverifiedSuspicion,
@@ -141,7 +136,7 @@ impl Membership {
         }
     }
 
-    pub(in crate::core::membership) fn admit_retraction(
+    pub(in crate::membership) fn admit_retraction(
         &mut self,
         tag: NetworkTag,
         retraction: UnverifiedRetraction,
@@ -159,7 +154,7 @@ impl Membership {
         self.judge(now, |it, cx| it.on_retraction(retraction, from, cx))
     }
 
-    pub(in crate::core::membership) fn admit_recall(
+    pub(in crate::membership) fn admit_recall(
         &mut self,
         tag: NetworkTag,
         recall: Recall,
@@ -214,7 +209,7 @@ impl Membership {
         findings
     }
 
-    pub(in crate::core::membership) fn on_findings(&mut self, findings: &Findings, now: Now) {
+    pub(in crate::membership) fn on_findings(&mut self, findings: &Findings, now: Now) {
         for peer in &findings.recovered {
             self.on_sign_of_life(peer);
             // The link has outlasted a partition in which the peer was removed.
@@ -240,7 +235,7 @@ impl Membership {
     }
 
     /// Marks peers as out of reach while the node is isolated, and resyncs when that ends.
-    pub(in crate::core::membership) fn observe_isolation(&mut self, now: Now) {
+    pub(in crate::membership) fn observe_isolation(&mut self, now: Now) {
         if self.is_isolated() && !self.announcer.is_leaving() {
             if self.table.len() > 0 {
                 self.liveness.detector.on_isolated(now.mono);

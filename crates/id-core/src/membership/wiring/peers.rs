@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use id_proto::{GossipMessage, PeerState, SignedAnnouncement, SignedLeave, iroh_base::PublicKey};
 
-use crate::core::membership::{
+use crate::membership::{
     Entry, Membership, Now, Output, PeerIps, Removal, SavedPeer, SavedState,
     announce::jitter,
     peers::{Evidence, Loss, RetryPriority, Seen},
@@ -14,7 +14,7 @@ use crate::core::membership::{
 impl Membership {
     /// Applies a change that leaves the peer in the table, and emits its events. Departures go
     /// through [`Self::remove`].
-    pub(in crate::core::membership) fn transition(
+    pub(in crate::membership) fn transition(
         &mut self,
         peer: &PublicKey,
         change: impl FnOnce(&mut Self),
@@ -40,12 +40,12 @@ impl Membership {
     }
 
     /// Returns the peer as applications last saw it.
-    pub(in crate::core::membership) fn seen(&self, peer: &PublicKey) -> Seen {
+    pub(in crate::membership) fn seen(&self, peer: &PublicKey) -> Seen {
         self.peers.seen(peer, &self.table, self.tombstones.fell_silent(peer))
     }
 
     /// Records a sign of life, and reports the peer as back if it was out of reach.
-    pub(in crate::core::membership) fn on_sign_of_life(&mut self, peer: &PublicKey) {
+    pub(in crate::membership) fn on_sign_of_life(&mut self, peer: &PublicKey) {
         if self.peers.is_out_of_reach(peer) {
             self.transition(peer, |this| {
                 this.peers.apply(peer, Evidence::SignOfLife, this.last_event)
@@ -54,7 +54,7 @@ impl Membership {
     }
 
     /// Removes a peer that has not left from the table.
-    pub(in crate::core::membership) fn remove(&mut self, peer: PublicKey, why: Removal, now: Now) {
+    pub(in crate::membership) fn remove(&mut self, peer: PublicKey, why: Removal, now: Now) {
         if let Some(leave) = self.take_leave(&peer).filter(|_| why.is_silence()) {
             return self.on_left(leave, now);
         }
@@ -68,7 +68,7 @@ impl Membership {
     }
 
     /// Handles a verified leave from the network.
-    pub(in crate::core::membership) fn on_left(&mut self, leave: SignedLeave, now: Now) {
+    pub(in crate::membership) fn on_left(&mut self, leave: SignedLeave, now: Now) {
         let (peer, seq) = (leave.node_id, leave.seq);
         if self.table.contains(&peer) {
             self.take_leave(&peer);
@@ -115,7 +115,7 @@ impl Membership {
 
     /// Redials a peer that counts as lost from `since` on. Does nothing without gossip, since there
     /// is then no overlay to heal.
-    pub(in crate::core::membership) fn begin_redials(
+    pub(in crate::membership) fn begin_redials(
         &mut self,
         entry: &Arc<Entry>,
         is_listed: bool,
@@ -133,7 +133,7 @@ impl Membership {
 
     /// Recalls some of the lost peers that may have left, if that is due. An observer's recalls
     /// would reach no peer.
-    pub(in crate::core::membership) fn recall_lost(&mut self, now: Now) {
+    pub(in crate::membership) fn recall_lost(&mut self, now: Now) {
         let (n_listed, is_large, jitter) =
             (self.table.len(), self.is_large(), jitter::of_node(&self.me));
         let due = self.peers.take_recalls(n_listed, is_large, jitter, now.mono);
@@ -143,14 +143,14 @@ impl Membership {
     }
 
     /// Broadcasts the peer's leave again, if it is newer than the announcement `seq`.
-    pub(in crate::core::membership) fn repeat_leave(&mut self, peer: &PublicKey, seq: u64) {
+    pub(in crate::membership) fn repeat_leave(&mut self, peer: &PublicKey, seq: u64) {
         if let Some(leave) = self.peers.leave_after(peer, seq) {
             self.out.broadcast(leave.network_tag, GossipMessage::leave(leave), true);
         }
     }
 
     /// Returns whether a leave with `seq` explains the absence of a peer, however old it is.
-    pub(in crate::core::membership) fn misses_leave(&self, peer: &PublicKey, seq: u64) -> bool {
+    pub(in crate::membership) fn misses_leave(&self, peer: &PublicKey, seq: u64) -> bool {
         let is_in_doubt = self.peers.is_out_of_reach(peer) || self.liveness.is_challenged(peer);
         let entry = match self.entry(peer) {
             Some(entry) => is_in_doubt.then_some(entry),
@@ -161,7 +161,7 @@ impl Membership {
     }
 
     /// Applies what the neighbours' tables show to the wait for missing peers.
-    pub(in crate::core::membership) fn consult_neighbours(&mut self, now: Duration) {
+    pub(in crate::membership) fn consult_neighbours(&mut self, now: Duration) {
         let n_missing = self.peers.awaited(now).count();
         if n_missing == 0 || !self.is_private() {
             return;
@@ -177,17 +177,18 @@ impl Membership {
         }
     }
 
-    pub(crate) fn is_hub(&self) -> bool {
+    /// Returns whether this node announces itself as a hub.
+    pub fn is_hub(&self) -> bool {
         self.announcer.own().tag(id_proto::hub::TAG).is_some()
     }
 
     /// Records the IP addresses at which peers were reached, in this run or an earlier one.
-    pub(crate) fn note_ips(&mut self, ips: PeerIps) {
+    pub fn note_ips(&mut self, ips: PeerIps) {
         self.peers.note_ips(ips, &self.table);
     }
 
     /// Restores the peers of an earlier run, each with the age of its state.
-    pub(crate) fn begin_with_known(&mut self, known: Vec<SavedPeer>, is_private: bool, now: Now) {
+    pub fn begin_with_known(&mut self, known: Vec<SavedPeer>, is_private: bool, now: Now) {
         self.peers.is_private = is_private;
         for saved in known {
             let (peer, is_revoked) = (saved.0.node_id, saved.1 == PeerState::Revoked.into());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use id_proto::{NetworkTag, Source, iroh_base::PublicKey};
 
-use crate::core::{
+use crate::{
     interface::TopicOutput,
     membership::{
         DialReason, Membership, Now, Output, SyncEnd, TableStatus,
@@ -22,7 +22,7 @@ impl Membership {
 
     /// Returns the next sync. Under heavy packet loss, syncs are postponed unless they complete this
     /// node's join or merge two partitions.
-    pub(in crate::core::membership) fn next_sync(&self) -> Option<NextSync> {
+    pub(in crate::membership) fn next_sync(&self) -> Option<NextSync> {
         let optional_at =
             self.peers.has_synced().then(|| self.liveness.health().optional_dial_at());
         let next = self.syncs.next(self.sources(), optional_at.unwrap_or_default())?;
@@ -30,7 +30,7 @@ impl Membership {
     }
 
     /// Starts a sync if one is due, and the dials that sample the table that is being read.
-    pub(in crate::core::membership) fn sync(&mut self, now: Duration) {
+    pub(in crate::membership) fn sync(&mut self, now: Duration) {
         if let Some(NextSync { source, .. }) = self.next_sync().filter(|it| now >= it.due) {
             let topic = self
                 .syncs
@@ -50,7 +50,7 @@ impl Membership {
         }
     }
 
-    pub(in crate::core::membership) fn on_synced(
+    pub(in crate::membership) fn on_synced(
         &mut self,
         tag: NetworkTag,
         peer: PublicKey,
@@ -139,14 +139,14 @@ impl Membership {
     }
 
     /// Returns whether the next page of `by`'s table should wait for the dials of a sample.
-    pub(crate) fn pauses_sync(&self, by: &PublicKey) -> bool {
+    pub fn pauses_sync(&self, by: &PublicKey) -> bool {
         self.audits.drawn(by).any(|peer| self.is_dialled_for(peer, DialReason::Unverified))
             && self.syncs.source() == Some(*by)
             && self.is_near_quota(by, self.last_event)
     }
 
     /// Returns whether the table of `by` may be invented, and this node can serve without it.
-    pub(crate) fn throttles_sync(&self, by: &PublicKey) -> bool {
+    pub fn throttles_sync(&self, by: &PublicKey) -> bool {
         !self.is_private() && self.peers.has_synced() && self.audits.credit(by) == 0
     }
 

@@ -4,7 +4,7 @@ use id_proto::{
 };
 
 use super::*;
-use crate::core::{
+use crate::{
     membership::{Membership, MembershipConfig, OwnFacts},
     overlay::{Input, TopicOutput},
 };

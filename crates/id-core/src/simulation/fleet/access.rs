@@ -27,10 +27,7 @@ use self::{
     model::{Invitation, LEASE, Limit, Model, Order, Verdict},
 };
 use super::{Answer, Fleet, START, seeds_by_hand};
-use crate::{
-    core::{keyring::Secrets, trust::Change},
-    simulation::stand_ins::Disk,
-};
+use crate::{keyring::Secrets, simulation::stand_ins::Disk, trust::Change};
 
 const HUB: usize = 0;
 const LAPTOP: usize = 1;

@@ -12,7 +12,7 @@ use id_proto::{
 use rand::RngExt;
 
 use super::{Answer, Fleet, START};
-use crate::core::{
+use crate::{
     roster::InviteState,
     trust::{Change, Warning},
 };

@@ -2,16 +2,13 @@
 
 use std::{ops::ControlFlow, time::Duration};
 
-use id_client::AskError;
-use id_proto::roster::SyncResponse;
+use id_proto::{AskError, roster::SyncResponse};
 
 use super::{Event, Fleet, Observer, REPLY_TIMEOUT, Ticket};
 use crate::{
-    core::{
-        KeyringHint,
-        trust::{Call, Change, Exchange, Input, Reply},
-    },
+    KeyringHint,
     simulation::stand_ins::{self, denied, error_of, timed_out},
+    trust::{Call, Change, Exchange, Input, Reply},
 };
 
 pub(super) const LATENCY: Duration = Duration::from_millis(20);

@@ -6,7 +6,7 @@ use id_proto::{Network, NetworkTag, iroh_base::PublicKey, limits::MAX_CLOCK_SKEW
 use rand::seq::IteratorRandom;
 
 use super::{Event, Fleet, Observer, World};
-use crate::core::{
+use crate::{
     AccessList, KeyringHint,
     timings::HANDOVER,
     trust::{Input, Peers, Sighting},
@@ -23,14 +23,14 @@ pub(super) struct Topic {
     /// When the node leaves it, if its secret was removed.
     pub(super) leaves_at: Option<Duration>,
     /// The machines that the node admits there, one bit for each.
-    admitted: u64,
+    admitted_machines: u64,
     /// Whether it admits a new id that has the secret.
     pub(super) admits_strangers: bool,
 }
 
 impl Topic {
     pub(super) fn admits(&self, machine: usize) -> bool {
-        self.admitted & 1 << machine != 0
+        self.admitted_machines & 1 << machine != 0
     }
 }
 
@@ -153,19 +153,20 @@ impl<O: Observer> Fleet<O> {
         }
         for network in wanted.into_iter().flatten() {
             let old = process.topics.extract_if(.., |it| it.network.tag() == network.tag()).next();
-            let (entered_at, (leaves_at, admitted, admits_strangers)) =
+            let (entered_at, (leaves_at, admitted_machines, admits_strangers)) =
                 (old.map_or(now, |it| it.entered_at), Default::default());
             process.topics.push(Topic {
                 network,
                 entered_at,
                 leaves_at,
-                admitted,
+                admitted_machines,
                 admits_strangers,
             });
         }
         for topic in &mut process.topics {
             let list = process.restrictions.narrow(&AccessList::default(), topic.network.tag());
-            topic.admitted = (0..ids.len()).map(|at| u64::from(list.admits(&ids[at])) << at).sum();
+            topic.admitted_machines =
+                (0..ids.len()).map(|at| u64::from(list.admits(&ids[at])) << at).sum();
             topic.admits_strangers = list.admits(&stranger);
         }
         self.relink_at = Some(now);

@@ -16,12 +16,10 @@ use super::{
     links::{Company, REDIAL_INTERVAL, Topic},
 };
 use crate::{
-    core::{
-        KeyringHint, Now, Role,
-        keyring::{Restrictions, Secrets, SigningKeys},
-        trust::{Input, Output, Save, SecretSettings, Setup, Surroundings, Trust, Write},
-    },
+    KeyringHint, Now, Role,
+    keyring::{Restrictions, Secrets, SigningKeys},
     simulation::{key, stand_ins::Disk},
+    trust::{Input, Output, Save, SecretSettings, Setup, Surroundings, Trust, Write},
 };
 
 const WRITE_TIME: Duration = Duration::from_millis(5);

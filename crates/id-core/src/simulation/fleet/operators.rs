@@ -14,7 +14,7 @@ use rand::{RngExt, seq::IteratorRandom};
 
 use self::checks::Watcher;
 use super::{Answer, Fleet, seeds_by_hand};
-use crate::core::trust::Change;
+use crate::trust::Change;
 
 const N_MACHINES: usize = 9;
 /// The machine that is never admitted.

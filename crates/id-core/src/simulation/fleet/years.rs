@@ -15,12 +15,10 @@ use rand::{RngExt, seq::IndexedRandom};
 
 use super::{Answer, Fleet, START, seeds_by_hand};
 use crate::{
-    core::{
-        roster::{InviteState, Roster, Via},
-        trust::{Change, Warning},
-    },
+    roster::{InviteState, Roster, Via},
     simulation::stand_ins::{Disk, serve},
     testing::id,
+    trust::{Change, Warning},
 };
 
 const HOUR: u64 = 3600;

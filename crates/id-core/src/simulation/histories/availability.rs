@@ -134,7 +134,7 @@ fn sleeping_laptop_delays_tickets_only_while_the_topic_fills() {
     let steps =
         vec![Step::new(50.0, Fault::Cut, [1], 0.0), Step::new(60.0, Fault::Revoke, [2], 0.0)];
     let history = History { seed: 0, rules: Rules::Roster, layout, steps };
-    let time = |holds: fn(&crate::core::View) -> bool| {
+    let time = |holds: fn(&crate::View) -> bool| {
         time_with(&history, (0, secs(60)), |host, _| host.view().is_some_and(|it| holds(it)))
     };
     let waited = time(|it| it.is_changing_for(it.own.network_tag, &[]));

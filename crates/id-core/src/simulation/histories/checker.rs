@@ -7,7 +7,7 @@ mod totals;
 use std::{sync::Arc, time::Duration};
 
 pub(super) use self::totals::Totals;
-use id_proto::{SignedAnnouncement, TagSet};
+use id_proto::{Peer, SignedAnnouncement, TagSet};
 
 use super::{
     cluster::Cluster,
@@ -15,7 +15,7 @@ use super::{
     host::Host,
 };
 use crate::{
-    core::{Peer, View},
+    View,
     simulation::{Id, REQUEST_BYTES, presence::kind_of},
 };
 

@@ -13,17 +13,15 @@ use super::{
     host::Host,
 };
 use crate::{
-    core::{
-        KeyringHint,
-        keyring::{Secrets, SigningKeys},
-        overlay::Input,
-        trust::{self, Call, Change, Exchange, Files, SecretSettings},
-    },
+    KeyringHint,
+    keyring::{Secrets, SigningKeys},
+    overlay::Input,
     simulation::{
         Faults, Id, Network, NodeParams, REQUEST_BYTES, World, key, short,
         stand_ins::{Disk, serve, timed_out},
         transport::IDLE_TIMEOUT,
     },
+    trust::{self, Call, Change, Exchange, Files, SecretSettings},
 };
 
 /// The interval at which hosts read their nodes' views and events.

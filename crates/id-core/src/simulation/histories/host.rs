@@ -2,23 +2,19 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::{NetworkTag, iroh_base::EndpointAddr};
+use id_proto::{NetworkTag, PeerEvent, iroh_base::EndpointAddr};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
-    core::{
-        AccessList, KeyringHint, PeerEvent, Role, View,
-        failure_detector::FailureTimeout,
-        keyring::{Secrets, SigningKeys},
-        membership::{News, floor_without_record},
-        overlay::{Input, Source},
-        standing::{Channels, Listing},
-        trust::{
-            self, Change, Exchange, Output, Reply, SecretSettings, Setup, Surroundings, Trust,
-        },
-    },
+    AccessList, KeyringHint, Role, View,
+    failure_detector::FailureTimeout,
     gossip::Notice,
+    keyring::{Secrets, SigningKeys},
+    membership::{News, floor_without_record},
+    overlay::{Input, Source},
     simulation::{Id, Network, NodeParams, stand_ins::Disk},
+    standing::{Channels, Listing},
+    trust::{self, Change, Exchange, Output, Reply, SecretSettings, Setup, Surroundings, Trust},
 };
 
 /// The number of saved peers through which a restarted node joins.

@@ -3,7 +3,7 @@
 use std::{ops::Range, time::Duration};
 
 use id_proto::{
-    PeerState,
+    PeerEvent, PeerState,
     roster::{RecordAction, RosterChange, SignedRecord, Voucher},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -15,8 +15,8 @@ use super::{
     seeds_by_hand,
 };
 use crate::{
-    core::{PeerEvent, trust::Change},
     simulation::{key, tests::report},
+    trust::Change,
 };
 
 /// Runs for `secs`, and returns the connections and the bytes per host.

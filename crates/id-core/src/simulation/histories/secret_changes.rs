@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use id_harness::known_faults::KnownFaults;
-use id_proto::PeerState;
+use id_proto::{PeerEvent, PeerState};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{
@@ -15,7 +15,6 @@ use super::{
     host::Host,
     seeds_by_hand,
 };
-use crate::core::PeerEvent;
 
 const REVOKED_AT: f64 = 100.0;
 

@@ -1,20 +1,18 @@
 //! Performs the outputs of a simulated node's core and mesh.
 
 use id_proto::iroh_base::PublicKey;
-use iroh_gossip::api::Event as TopicEvent;
+use iroh_gossip::proto::Event as TopicEvent;
 
 use super::Node;
 use super::Topic;
-use crate::core::{membership::TopicPlan, overlay::TopicOutput};
 use crate::{
-    core::{
-        KeyringHint,
-        membership::RemovalReason,
-        overlay::{Input, Output},
-    },
+    KeyringHint,
     gossip::{Notice, mesh, wire},
+    membership::RemovalReason,
+    overlay::{Input, Output},
     simulation::{DIAL_TIMEOUT, Message, SimEvent, World},
 };
+use crate::{membership::TopicPlan, overlay::TopicOutput};
 use id_proto::NetworkTag;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -162,7 +160,7 @@ impl Node {
         }
     }
 
-    fn on_topic(&mut self, event: TopicEvent, world: &mut World<'_>) {
+    fn on_topic(&mut self, event: TopicEvent<PublicKey>, world: &mut World<'_>) {
         world.trace_topic(&event);
         match event {
             TopicEvent::NeighborUp(peer) => {
@@ -173,7 +171,6 @@ impl Node {
                 world.counts().neighbours_down += 1;
                 self.step(Input::NeighbourDown(peer), world);
             }
-            TopicEvent::Lagged => {}
             TopicEvent::Received(it) => {
                 world.counts().deliveries += 1;
                 self.step(Input::Gossip { message: &it.content, from: it.delivered_from }, world);

@@ -5,7 +5,7 @@ use id_proto::{
 };
 
 use super::*;
-use crate::core::{
+use crate::{
     keyring::{ActiveNetworks, SigningKeys},
     timings::ROSTER_SYNC,
     trust::schedule::Purpose,

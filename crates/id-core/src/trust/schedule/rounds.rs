@@ -12,7 +12,7 @@ use std::{
 
 use id_proto::iroh_base::PublicKey;
 
-use crate::core::{make_room, timings::ROSTER_SYNC, with_jitter};
+use crate::{make_room, timings::ROSTER_SYNC, with_jitter};
 
 /// Maximum number of tracked peers with a newer version. Origin: a guess; one peer that responds is
 /// enough.

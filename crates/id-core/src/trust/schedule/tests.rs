@@ -16,7 +16,7 @@ fn drain(queue: &mut Schedule, own: u8, now: Duration) -> Vec<(Purpose, PublicKe
 #[test]
 fn equal_notices_cause_one_pull() {
     let mut queue = Schedule::default();
-    (1..=5).for_each(|peer| queue.on_report(id(peer), [2, 1].map(summary), T));
+    (1..=5).for_each(|peer| queue.on_peer_summary(id(peer), [2, 1].map(summary), T));
     let pull = queue.take_job(|| summary(1), T).unwrap();
     assert_eq!(drain(&mut queue, 1, T), []);
     queue.on_pulled(&pull, [2, 2].map(summary), T);
@@ -26,7 +26,7 @@ fn equal_notices_cause_one_pull() {
 #[test]
 fn stalled_pull_delays_the_next_only_briefly() {
     let mut queue = Schedule::default();
-    (1..=2).for_each(|peer| queue.on_report(id(peer), [2, 1].map(summary), T));
+    (1..=2).for_each(|peer| queue.on_peer_summary(id(peer), [2, 1].map(summary), T));
     assert_eq!(drain(&mut queue, 1, T).len(), 1);
     assert_eq!(drain(&mut queue, 1, T + ROSTER_SYNC.pull_gap).len(), 1);
 }
@@ -34,9 +34,9 @@ fn stalled_pull_delays_the_next_only_briefly() {
 #[test]
 fn peer_has_one_pull_in_flight() {
     let mut queue = Schedule::default();
-    queue.on_report(id(1), [2, 1].map(summary), T);
+    queue.on_peer_summary(id(1), [2, 1].map(summary), T);
     let pull = queue.take_job(|| summary(1), T).unwrap();
-    queue.on_report(id(1), [3, 1].map(summary), T);
+    queue.on_peer_summary(id(1), [3, 1].map(summary), T);
     assert_eq!(queue.due(), None);
     queue.on_pulled(&pull, [2, 2].map(summary), T);
     assert_eq!(drain(&mut queue, 2, T), [(Purpose::Pull, id(1))]);
@@ -45,12 +45,12 @@ fn peer_has_one_pull_in_flight() {
 #[test]
 fn lasting_difference_causes_no_loop() {
     let mut queue = Schedule::default();
-    queue.on_report(id(1), [2, 1].map(summary), T);
+    queue.on_peer_summary(id(1), [2, 1].map(summary), T);
     let pull = queue.take_job(|| summary(1), T).unwrap();
     queue.on_pulled(&pull, [2, 1].map(summary), T);
-    queue.on_report(id(1), [2, 1].map(summary), T);
+    queue.on_peer_summary(id(1), [2, 1].map(summary), T);
     assert_eq!(queue.due(), None);
-    queue.on_report(id(1), [3, 1].map(summary), T);
+    queue.on_peer_summary(id(1), [3, 1].map(summary), T);
     assert_eq!(drain(&mut queue, 1, T), [(Purpose::Pull, id(1))]);
 }
 
@@ -71,10 +71,10 @@ fn poll_of_an_absent_address_delays_no_pull() {
     let mut queue = Schedule::default();
     (0..2).for_each(|_| queue.poll(id(1).into()));
     let poll = queue.take_job(|| summary(1), T).unwrap();
-    queue.on_report(id(1), [2, 1].map(summary), T);
+    queue.on_peer_summary(id(1), [2, 1].map(summary), T);
     assert_eq!(drain(&mut queue, 1, T), [(Purpose::Pull, id(1))]);
     queue.on_failed(poll, T);
-    queue.on_report(id(1), [3, 1].map(summary), T);
+    queue.on_peer_summary(id(1), [3, 1].map(summary), T);
     assert_eq!(queue.due(), None, "the poll is not retried, and the pull is still in flight");
 }
 

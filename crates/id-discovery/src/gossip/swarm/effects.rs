@@ -9,6 +9,13 @@ use futures::{
     FutureExt,
     future::{BoxFuture, ready},
 };
+use id_core::{
+    LinkCounters,
+    gossip::{
+        mesh::{Input, Output},
+        wire,
+    },
+};
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 use iroh::{
     Endpoint,
@@ -27,14 +34,7 @@ use tracing::{info, warn};
 
 use super::{MAX_EVENTS, MAX_QUEUED, Swarm, new_mesh};
 use crate::{
-    core::failure_detector::LinkCounters,
-    gossip::{
-        self, TopicKind,
-        backlog::Backlog,
-        mesh::{Input, Output},
-        shared_connection::SharedConnection,
-        wire,
-    },
+    gossip::{self, TopicKind, backlog::Backlog, shared_connection::SharedConnection},
     net::{GossipCount, tracked},
 };
 
@@ -57,6 +57,7 @@ impl Swarm {
             Output::Notice(peer, notice) => self.emit_for_node(gossip::Event::Notice(peer, notice)),
             Output::LimitReached => self.emit_for_node(gossip::Event::LimitReached),
             Output::Event(event) => {
+                let event = event.into();
                 self.update_backlog(&event);
                 self.emit(event);
             }

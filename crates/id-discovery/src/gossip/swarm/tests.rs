@@ -1,4 +1,5 @@
 use futures::FutureExt;
+use id_core::gossip::wire;
 use id_proto::{Network, iroh_base::SecretKey, limits::MAX_GOSSIP_LEN};
 use iroh::{Endpoint, endpoint::presets};
 use iroh_gossip::{ALPN, TopicId};
@@ -7,7 +8,7 @@ use super::{
     effects::{DialKind, RECOVERY_DELAY},
     *,
 };
-use crate::gossip::{Event::Gossip, wire};
+use crate::gossip::Event::Gossip;
 
 /// `Join` without addresses.
 const JOIN: &[u8] = &[0, 0, 0];

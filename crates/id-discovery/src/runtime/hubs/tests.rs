@@ -6,12 +6,16 @@
 //! The invariant: 30 s after the last fault, every pair that shares a reachable hub has connected, and
 //! loses no packet of the session that it had before the faults.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, net::SocketAddr, ops::Range, time::Duration};
 
 use id_client::hub_internals::{Effect, Link, Packet, Routes};
+use id_core::hubs::{Candidate, HubState, HubTable, Known};
+use id_proto::{
+    hub::{Hub, Login},
+    iroh_base::PublicKey,
+};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::super::*;
 use crate::testing::id;
 
 const STEP: Duration = Duration::from_millis(250);

@@ -1,27 +1,19 @@
 //! The `roster` file: the roster's id and its signed records, with a checksum.
-//!
-//! Records that were dropped because of the time (shelved records) come last. Every release drops
-//! them again when it reads the file.
 
 use std::{io, path::Path};
 
-use id_proto::{
-    limits::MAX_ROSTER_LEN,
-    roster::{RosterId, SignedRecord},
-};
+use id_core::roster::Roster;
+use id_proto::limits::MAX_ROSTER_LEN;
 
 use super::{
     DataDir, DataDirError,
     files::{quarantine, read_bounded, verify_checksum, with_checksum},
 };
-use crate::core::roster::Roster;
 
 const ROSTER: &str = "roster";
 /// Maximum length of the file. Origin: length prefixes add less than 1/32, because each record has
 /// at least 100 bytes and a prefix of at most three.
 const MAX_LEN: u64 = (MAX_ROSTER_LEN + MAX_ROSTER_LEN / 32 + 128) as u64;
-/// The format version, the first byte after the checksum.
-const VERSION: u8 = 0;
 
 impl DataDir {
     /// Loads the roster of an earlier run. A corrupt file is renamed; other members will send the
@@ -57,27 +49,11 @@ fn read(path: &Path, now: u64) -> io::Result<Option<Roster>> {
 }
 
 pub(crate) fn encode(roster: &Roster) -> Vec<u8> {
-    let mut body = [&[VERSION][..], &roster.id().0].concat();
-    let fits = roster.size() + roster.shelved().map(|it| it.bytes().len()).sum::<usize>()
-        <= MAX_ROSTER_LEN;
-    for record in roster.records().chain(roster.shelved().filter(|_| fits)) {
-        let len = postcard::to_stdvec(&record.bytes().len()).expect("it encodes into memory");
-        body.extend_from_slice(&len);
-        body.extend_from_slice(record.bytes());
-    }
-    with_checksum(&body)
+    with_checksum(&roster.encode())
 }
 
-/// Decodes the file. Its signatures were checked on arrival, and would take seconds to check again.
 pub(crate) fn decode(bytes: &[u8], now: u64) -> Option<Roster> {
-    let (id, mut rest) = verify_checksum(bytes)?.strip_prefix(&[VERSION])?.split_first_chunk()?;
-    let mut records = Vec::new();
-    while !rest.is_empty() {
-        let (record, tail) = postcard::take_from_bytes::<&[u8]>(rest).ok()?;
-        records.push(SignedRecord::decode_stored(record).ok()?);
-        rest = tail;
-    }
-    Roster::new(RosterId(*id), records, now)
+    Roster::decode(verify_checksum(bytes)?, now)
 }
 
 #[cfg(test)]
@@ -93,6 +69,6 @@ mod tests {
         let file = encode(&roster);
         assert_eq!(decode(&file, 7).unwrap().digest(), roster.digest());
         assert!(decode(&file[..file.len() - 1], 7).is_none());
-        assert!(decode(&with_checksum(&[VERSION; 33]), 7).is_none(), "it has no founding record");
+        assert!(decode(&with_checksum(&[0; 33]), 7).is_none(), "it has no founding record");
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use id_proto::iroh_base::PublicKey;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use crate::core::membership::{Entry, Table, table::UNVERIFIED_ALLOWANCE};
+use crate::membership::{Entry, Table, table::UNVERIFIED_ALLOWANCE};
 
 /// The size of a sample. Origin: the estimate sets the announcement interval, where a factor of two
 /// is harmless; one introducer's budget pays for as many failed dials.

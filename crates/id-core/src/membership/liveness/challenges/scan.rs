@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use id_proto::{IdPrefix, NetworkTag, iroh_base::PublicKey};
 
 use super::{Challenge, STAGE_STEPS, Stage};
-use crate::core::membership::{
+use crate::membership::{
     ConfiguredPeers, Entry, Participation, Table, Topic,
     liveness::{Liveness, Situation, watch_graph::WatchGraph},
     peers::Records,
@@ -17,18 +17,18 @@ use crate::core::membership::{
 const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
 
 /// The peers that are not in doubt, and the graph of their watchers.
-pub(in crate::core::membership) struct Survey {
+pub(in crate::membership) struct Survey {
     alive: Vec<Arc<Entry>>,
-    pub(in crate::core::membership) graph: WatchGraph,
+    pub(in crate::membership) graph: WatchGraph,
 }
 
 /// Which peers a scan may doubt.
-pub(in crate::core::membership) struct Scope<'a> {
+pub(in crate::membership) struct Scope<'a> {
     /// Whether a peer without a live watcher is challenged.
-    pub(in crate::core::membership) can_judge: bool,
+    pub(in crate::membership) can_judge: bool,
     /// Selects the topics whose peers are challenged even if they name live watchers.
-    pub(in crate::core::membership) is_abandoned: &'a dyn Fn(NetworkTag) -> bool,
-    pub(in crate::core::membership) configured: &'a ConfiguredPeers,
+    pub(in crate::membership) is_abandoned: &'a dyn Fn(NetworkTag) -> bool,
+    pub(in crate::membership) configured: &'a ConfiguredPeers,
 }
 
 fn prefix(entry: &Entry) -> IdPrefix {
@@ -37,7 +37,7 @@ fn prefix(entry: &Entry) -> IdPrefix {
 
 impl Liveness {
     /// Begins a scan, if one is due. The caller must pass the survey on to [`Self::scan`].
-    pub(in crate::core::membership) fn survey(
+    pub(in crate::membership) fn survey(
         &mut self,
         table: &Table,
         records: &Records,
@@ -61,7 +61,7 @@ impl Liveness {
     }
 
     /// Challenges the suspects, and the peers that have no live watcher.
-    pub(in crate::core::membership) fn scan(
+    pub(in crate::membership) fn scan(
         &mut self,
         Survey { alive, mut graph }: Survey,
         Scope { can_judge, is_abandoned, configured }: Scope<'_>,

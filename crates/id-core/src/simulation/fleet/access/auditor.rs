@@ -16,7 +16,8 @@ use super::{
     resources::{entitlements, grants},
 };
 use crate::{
-    core::{keyring::Secrets, roster::Roster},
+    keyring::Secrets,
+    roster::Roster,
     simulation::fleet::{Observer, World},
 };
 

@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use super::{DAY, HUB, History, N_FOUNDING, N_MACHINES, model::Resource};
-use crate::{
-    core::{Entitlements, KeyringHint, trust::Input},
-    simulation::fleet::World,
-};
+use crate::{Entitlements, KeyringHint, simulation::fleet::World, trust::Input};
 
 /// A permanent member that is no operator.
 const HOST: usize = 3;

@@ -11,7 +11,8 @@ use id_proto::{
 
 use super::{Ledger, N_FOUNDING, N_MACHINES, STRANGER};
 use crate::{
-    core::{AccessList, keyring::Secrets},
+    AccessList,
+    keyring::Secrets,
     simulation::{
         fleet::{Fleet, Observer, World},
         stand_ins::Disk,

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{Broken, Checker, Judgement, RECOVERY, require};
-use crate::{core::View, simulation::Id};
+use crate::{View, simulation::Id};
 
 /// A script on one host, which outlives the restarts of its node.
 #[derive(Clone)]

@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 use id_proto::{NetworkTag, iroh_base::PublicKey};
 
 use super::{Broken, Checker, Judgement};
-use crate::{core::View, simulation::Id};
+use crate::{View, simulation::Id};
 
 /// The two bounds of docs/reference/states.md, each with two ticks for reading the view.
 const USUAL_WAIT: Duration = Duration::from_millis(10_200);

@@ -37,7 +37,7 @@ fn from_git() -> Option<String> {
         return None;
     }
     // A copy that is vendored into another repository must not report that repository's commit.
-    if git(&["rev-parse", "--show-prefix"])? != "crates/id-discovery/" {
+    if git(&["rev-parse", "--show-prefix"])? != "crates/id-core/" {
         return None;
     }
     // The reflog changes with every commit, also when the branch's own file is packed.
