@@ -4,7 +4,7 @@
 
 mod layers;
 
-use std::{collections::BTreeSet, fs};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -41,13 +41,25 @@ const BANS: &[Ban] = &[
         words: &["Instant::now", "SystemTime::now", "fs", "UdpSocket", "TcpStream", "tokio"],
     },
     Ban {
-        rule: "state machines use no tokio, clock or global randomness",
+        rule: "id-core does no I/O, and uses no clock or global randomness",
+        paths: &["crates/id-core/src"],
+        // Test code. iroh-gossip's state machine needs one `Instant` as the origin of virtual time.
+        except: &[
+            "crates/id-core/src/gossip/mesh/upstream.rs",
+            "crates/id-core/src/simulation",
+            "crates/id-core/src/testing.rs",
+        ],
+        words: &["fs", "UdpSocket", "TcpStream", CLOCKS[0], CLOCKS[1], "rand::rng", "rand::random"],
+    },
+    Ban {
+        rule: "id-core takes only the type of the time from an async runtime",
+        paths: &["crates/id-core/src"],
+        except: &["crates/id-core/src/gossip/mesh.rs", "crates/id-core/src/simulation/node.rs"],
+        words: &["n0_future"],
+    },
+    Ban {
+        rule: "other state machines use no tokio, clock or global randomness",
         paths: &[
-            "crates/id-discovery/src/core.rs",
-            "crates/id-discovery/src/core",
-            "crates/id-discovery/src/gossip/mesh/neighbours.rs",
-            "crates/id-discovery/src/gossip/mesh/redundancy.rs",
-            "crates/id-discovery/src/gossip/mesh/refill.rs",
             "crates/id-discovery/src/bootstrap/dns/schedule.rs",
             "crates/id-discovery/src/bootstrap/dht/search.rs",
             "crates/id-discovery/src/bootstrap/dht/poll.rs",
@@ -106,6 +118,7 @@ const BANS: &[Ban] = &[
         rule: "libraries don't print",
         paths: &[
             "crates/id-proto/src",
+            "crates/id-core/src",
             "crates/id-client/src",
             "crates/id-render/src",
             "crates/id-discovery/src",
@@ -130,6 +143,12 @@ const DEPENDENCY_BANS: &[DependencyBan] = &[
         package: "id-proto",
         features: &["--no-default-features"],
         banned: &["iroh", "tokio", "quinn", "noq", "irpc"],
+    },
+    DependencyBan {
+        rule: "id-core has no endpoint",
+        package: "id-core",
+        features: &["--all-features"],
+        banned: &["id-client", "iroh", "iroh-relay"],
     },
     DependencyBan {
         rule: "discovery for programs pulls neither settings nor web server",
@@ -215,7 +234,8 @@ fn uses_of_banned_words(project: &Project, ban: &Ban) -> Result<Vec<String>> {
     for dir in ban.paths {
         for path in source::rust_files(&project.root.join(dir)).context(*dir)? {
             let name = path.strip_prefix(&project.root)?.display().to_string();
-            if ban.except.contains(&name.as_str()) || is_outside_src(&name) {
+            if ban.except.iter().any(|it| Path::new(&name).starts_with(it)) || is_outside_src(&name)
+            {
                 continue;
             }
             broken_by.extend(banned_words(&name, &fs::read_to_string(&path)?, ban.words));

@@ -8,8 +8,8 @@ use id_harness::project::{Project, WASM, pass};
 use id_scenarios::system::wine;
 
 /// The crates that people use, each behind those that it needs.
-const CRATES: [&str; 7] =
-    ["id-proto", "id-client", "id-discovery", "id-ffi", "id-js", "id-node", "id-cli"];
+const CRATES: [&str; 8] =
+    ["id-proto", "id-core", "id-client", "id-discovery", "id-ffi", "id-js", "id-node", "id-cli"];
 
 /// A system that isn't this one.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,6 +40,7 @@ const SYSTEMS: [System; 5] = [
         name: "browsers",
         target: WASM,
         without: &[
+            ("id-core", "a page runs no node"),
             ("id-discovery", "a page has no sockets"),
             ("id-ffi", "a page has no sockets"),
             ("id-js", "a page has no sockets"),

@@ -17,7 +17,7 @@ const PARTS: [&str; 21] = [
 
 /// The arguments of cargo that build the simulator's tests, and no others.
 pub(crate) const SIMULATOR: [&str; 4] =
-    ["--package=id-discovery", "--lib", "--all-features", "--locked"];
+    ["--package=id-core", "--lib", "--all-features", "--locked"];
 
 /// Runs `cargo test`, another tier of checks, or single tests.
 ///
@@ -125,6 +125,10 @@ fn part(project: &Project, name: &str) -> Command {
     let mut cargo = project.cargo(["nextest", "run", "--run-ignored", "only"]);
     if let "sweeps" | "access" | "overloads" | "handovers" | "thousand" = name {
         cargo.args(SIMULATOR).args(["--cargo-profile=simulation", "--profile", name]);
+        if name == "sweeps" {
+            // It simulates the DHT.
+            cargo.arg("--package=id-discovery");
+        }
     } else if name == "store" {
         cargo.args(["--workspace", "--all-features", "--locked", "--test", "process"]);
         cargo.args(["--profile", name]);

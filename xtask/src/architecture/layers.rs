@@ -19,11 +19,11 @@ pub(super) const CLI: Layers = &[
     &["resolve", "transfer"],
     &["commands"],
 ];
-/// `docs/internals/architecture.md` has the same table.
+/// `docs/internals/architecture.md` has the same table, with id-core as the first layer.
 pub(super) const DISCOVERY: Layers =
-    &[&["core"], &["net", "store"], &["bootstrap", "gossip", "rpc"], &["runtime"], &["api"]];
+    &[&["net", "store"], &["bootstrap", "gossip", "rpc"], &["runtime"], &["api"]];
 /// Modules that are compiled only for tests, and may import every layer.
-const TEST_MODULES: &[&str] = &["simulation", "testing"];
+const TEST_MODULES: &[&str] = &["testing"];
 
 /// Returns each import that points upwards or sideways, and each module that is in no layer.
 pub(super) fn violations(src: &Path, layers: Layers) -> Result<Vec<String>> {
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn downward_and_own_imports_pass() {
         let text =
-            "use crate::{\n    core::{api, event::Peer},\n    rpc::a,\n};\nuse super::gossip;";
+            "use crate::{\n    net::{api, event::Peer},\n    rpc::a,\n};\nuse super::gossip;";
         assert_eq!(check_file(DISCOVERY, &["rpc", "callers"], text), [""; 0]);
     }
 
@@ -90,7 +90,7 @@ mod tests {
     fn every_spelling_of_an_upward_import_fails() {
         for text in [
             "use crate::runtime::Actor;",
-            "use crate::{core::{a, b}, runtime::{c, d}};",
+            "use crate::{net::{a, b}, runtime::{c, d}};",
             "fn f() { crate::runtime::start(); }",
             "use super::super::runtime;",
         ] {
@@ -112,11 +112,8 @@ mod tests {
 
     #[test]
     fn import_through_the_crate_root_fails() {
-        assert_eq!(
-            check_file(DISCOVERY, &["core"], "use crate::Peer;"),
-            ["core.rs imports `Peer`"]
-        );
-        assert_eq!(check_file(DISCOVERY, &["core"], "use crate::*;"), ["core.rs imports `*`"]);
+        assert_eq!(check_file(DISCOVERY, &["net"], "use crate::Peer;"), ["net.rs imports `Peer`"]);
+        assert_eq!(check_file(DISCOVERY, &["net"], "use crate::*;"), ["net.rs imports `*`"]);
     }
 
     #[test]
@@ -127,6 +124,6 @@ mod tests {
     #[test]
     fn comments_and_test_modules_are_ignored() {
         let text = "/// See [`crate::Discovery`].\n#[cfg(test)]\nmod tests {\n use crate::api;\n}";
-        assert_eq!(check_file(DISCOVERY, &["core"], text), [""; 0]);
+        assert_eq!(check_file(DISCOVERY, &["net"], text), [""; 0]);
     }
 }

@@ -20,7 +20,7 @@ use id_harness::{
 pub use self::readme::{check_discovery, check_listing, check_pipe};
 
 /// What such a program needs of ours, each behind what it needs itself.
-const PACKAGES: [&str; 3] = ["id-proto", "id-client", "id-discovery"];
+const PACKAGES: [&str; 4] = ["id-proto", "id-core", "id-client", "id-discovery"];
 const EXAMPLES: [&str; 3] = ["chat", "jobs", "address_book"];
 /// How the examples make their endpoint, and how they do here: nothing of a test leaves this machine.
 const ENDPOINT: [&str; 2] = [
