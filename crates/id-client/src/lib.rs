@@ -43,7 +43,6 @@
 //! - Nothing is printed, and no file is written. Only [`Target::local`] reads a node's files.
 #![forbid(unsafe_code)]
 
-mod address_policy;
 mod appraisal;
 mod baseline;
 mod client;
@@ -51,7 +50,6 @@ mod clock;
 mod crawl;
 mod endpoints;
 mod entry;
-mod error;
 pub mod frame;
 mod handshake;
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
@@ -65,7 +63,6 @@ pub mod local;
 pub mod memory;
 mod misdial;
 mod quic;
-mod standing;
 mod target;
 mod transport;
 #[cfg(feature = "test-util")]
@@ -77,7 +74,7 @@ mod verification;
 pub use advanced::*;
 pub use client::Client;
 pub use crawl::{CrawlEvent, CrawlReport, CrawledPeer, Crawler, Depth, Limits, PeerStatus};
-pub use error::{AskError, FailKind};
+pub use id_proto::{AskError, FailKind, Standing, StandingState};
 pub use hubs::Hubs;
 pub use id_proto;
 pub use id_proto::{
@@ -85,7 +82,6 @@ pub use id_proto::{
     services::{Health, Offer},
 };
 pub use iroh;
-pub use standing::{Standing, StandingState};
 pub use target::{PeerInfo, PeerList, Target};
 pub use verdict::Verdict;
 
@@ -95,8 +91,9 @@ pub use verdict::Verdict;
 /// - [`Transport`] abstracts the network for a crawl. The `test-util` feature adds an in-memory
 ///   implementation in the `memory` module. [`CrawlState`] is the crawl as a sans-IO state machine.
 pub mod advanced {
+    pub use id_proto::AddressPolicy;
+
     pub use crate::{
-        address_policy::AddressPolicy,
         appraisal::Appraisal,
         client::{MAX_ENTRIES, Pong, Session, ToldKeyring, Whoami},
         crawl::{

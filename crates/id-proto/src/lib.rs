@@ -15,7 +15,10 @@ pub mod roster;
 pub mod services;
 pub mod version;
 
+mod address_policy;
 mod announcement;
+mod request_error;
+mod standing;
 mod blob;
 mod discover;
 mod error;
@@ -64,7 +67,12 @@ pub use announcement::{
     UnverifiedLeave,
 };
 pub use blob::{BlobHash, BlobKey, BlobName, BlobsPage, IfTaken, Match, NameChange, NamedBlob};
+pub use address_policy::AddressPolicy;
 pub use discover::DiscoverReport;
+#[doc(hidden)]
+pub use keyring::{MAX_HISTORY, MAX_TRUSTED};
+pub use request_error::{AskError, FailKind};
+pub use standing::{Standing, StandingState};
 pub use error::{
     BadSignature, DecodeError, NetworkError, ParseBlobError, ParsePeerError, SignError,
 };
