@@ -21,7 +21,7 @@ fn checked_out_commit() -> Option<String> {
     let args = ["--show-prefix", "--git-path", "HEAD", "--git-path", "logs/HEAD", "HEAD"];
     let output = Command::new("git").arg("rev-parse").args(args).output().ok()?;
     let text = String::from_utf8(output.stdout).ok().filter(|_| output.status.success())?;
-    let ["crates/id-node/", head, reflog, commit] = text.lines().collect::<Vec<_>>()[..] else {
+    let ["crates/id-settings/", head, reflog, commit] = text.lines().collect::<Vec<_>>()[..] else {
         return None;
     };
     for path in [head, reflog].into_iter().filter(|it| Path::new(it).exists()) {

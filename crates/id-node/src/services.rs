@@ -7,35 +7,26 @@
 //!                                   ▲──── tags ────┘
 //! ```
 //!
-//! `access`, `registry`, `directory`, `window` and `dns::zone` decide, without I/O. `splice` moves
-//! the bytes of a connection.
+//! `access`, `registry`, `directory` and `dns::zone` decide, without I/O. [`id_streams`] moves the
+//! bytes of a connection.
 
 mod access;
 mod backend;
-mod carrier;
 mod census;
 mod check;
-mod congestion;
 mod dial;
 mod directory;
-#[cfg(feature = "program")]
 pub mod dns;
 mod forward;
-mod handover;
 mod liveness;
 mod local;
 mod metrics;
-mod program;
 mod provide;
 mod race;
 mod refusals;
 mod registry;
 mod report;
-mod spec;
-mod splice;
-mod stream;
 mod throttle;
-mod window;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -56,6 +47,9 @@ use id_proto::{
         wire::{LOCAL_ALPN, MEMBER_ALPN},
     },
 };
+pub use id_settings::service::Config;
+use id_settings::service::Spec;
+use id_streams::{carrier, window::Budget};
 use iroh::Endpoint;
 use tokio::{
     sync::{Semaphore, watch},
@@ -67,11 +61,7 @@ use tracing::warn;
 pub(crate) use self::report::Reporter;
 use self::{
     backend::Connector, dial::Dialler, directory::Directory, metrics::Refusals,
-    refusals::RefusalLog, registry::Registry, throttle::Throttle, window::Budget,
-};
-pub use self::{
-    program::{Stream, attach, request},
-    spec::{Spec, check_room, parse_all},
+    refusals::RefusalLog, registry::Registry, throttle::Throttle,
 };
 
 /// Maximum number of connections to backends, and separately from local programs. Origin: twice
@@ -94,33 +84,20 @@ const PULL_INTERVAL: Duration = Duration::from_secs(3);
 /// The interval at which a request checks for the end of a join. Origin: a few round trips.
 const JOIN_POLL: Duration = Duration::from_millis(50);
 
-/// The reloadable settings.
-#[derive(Debug, Clone, Default)]
-pub struct Config {
-    /// The declared services.
-    pub specs: Vec<Spec>,
-    /// The keys that may use the node's identity, besides the data directory's `operator-key`.
-    pub users: BTreeSet<PublicKey>,
-    /// The node's other tags.
-    pub tags: Tags,
-}
-
-impl Config {
-    /// Returns a warning for each entry of an allow list that denotes no machine of `roster`, at the
-    /// Unix time `now`.
-    pub(crate) fn allow_warnings(&self, roster: &Roster, now: u64) -> Vec<String> {
-        let mut warnings = Vec::new();
-        for Spec { name, allow, .. } in &self.specs {
-            warnings.extend(access::unmatched(Some(roster), allow, now).into_iter().map(|entry| {
-                let entry = id_render::sanitize::text(&entry.to_string()).into_owned();
-                format!(
-                    "service {name}: allow={entry} names no member and no open invitation; see \
-                     `id-cli members`"
-                )
-            }));
-        }
-        warnings
+/// Returns a warning for each entry of an allow list that denotes no machine of `roster`, at the
+/// Unix time `now`.
+pub(crate) fn allow_warnings(specs: &[Spec], roster: &Roster, now: u64) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for Spec { name, allow, .. } in specs {
+        warnings.extend(access::unmatched(Some(roster), allow, now).into_iter().map(|entry| {
+            let entry = id_render::sanitize::text(&entry.to_string()).into_owned();
+            format!(
+                "service {name}: allow={entry} names no member and no open invitation; see \
+                 `id-cli members`"
+            )
+        }));
     }
+    warnings
 }
 
 /// The services of a node. Dropping this stops their tasks.
@@ -266,7 +243,6 @@ impl Services {
     }
 
     /// Serves DNS until the handle is dropped.
-    #[cfg(feature = "program")]
     pub(crate) fn serve_dns(&self, sockets: dns::Sockets) -> AbortOnDropHandle<()> {
         let server = Arc::new(dns::Server::new(self.shared.clone(), sockets));
         self.supervisor.spawn_restarting("dns server", move || server.clone().run())
@@ -340,7 +316,6 @@ impl Shared {
     }
 
     /// Returns whether the table may be incomplete.
-    #[cfg(feature = "program")]
     fn has_doubt(&self) -> bool {
         let responder = self.reader.responder();
         let view = responder.view.borrow().clone();

@@ -1,7 +1,8 @@
-//! Where the HTTP server listens, and which host names it accepts. The settings need these without
-//! the server.
+//! Where the HTTP server listens, and which host names it accepts.
 
 use std::{collections::BTreeSet, fmt, net::SocketAddr, str::FromStr};
+
+use anyhow::{Context, bail};
 
 /// The listen address of the HTTP server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,40 +47,29 @@ const MAX_HOST_NAMES: usize = 8;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostNames(BTreeSet<String>);
 
-/// An invalid list of host names.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ParseHostError {
-    /// The item is not a valid host name, or has a port.
-    #[error("invalid host name {0:?}: expected letters, digits, `-` and dots")]
-    NotAName(String),
-    /// The list has more than 8 names.
-    #[error("too many host names ({0}): expected at most {MAX_HOST_NAMES}")]
-    TooMany(usize),
-}
-
 /// Parses a comma-separated list.
 impl FromStr for HostNames {
-    type Err = ParseHostError;
+    type Err = anyhow::Error;
 
     fn from_str(list: &str) -> Result<Self, Self::Err> {
         let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
         let names = names.map(|name| {
             let canonical = Some(canonical(name)).filter(|name| is_name(name));
-            canonical.ok_or_else(|| ParseHostError::NotAName(name.to_owned()))
+            canonical.with_context(|| {
+                format!("invalid host name {name:?}: expected letters, digits, `-` and dots")
+            })
         });
         let names = names.collect::<Result<BTreeSet<_>, _>>()?;
         match names.len() {
             0..=MAX_HOST_NAMES => Ok(Self(names)),
-            n => Err(ParseHostError::TooMany(n)),
+            n => bail!("too many host names ({n}): expected at most {MAX_HOST_NAMES}"),
         }
     }
 }
 
 impl HostNames {
     /// Returns whether `host` is accepted. The port is not checked, because it may be a proxy's.
-    #[cfg(feature = "http")]
-    pub(crate) fn accepts(&self, host: &str) -> bool {
+    pub fn accepts(&self, host: &str) -> bool {
         let address = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         if address.is_some_and(|address| address.parse::<std::net::Ipv6Addr>().is_ok()) {
             return true;

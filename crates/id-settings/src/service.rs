@@ -1,15 +1,18 @@
 //! The declaration of a service: `NAME=[HOST:]PORT[,OPTION=VALUE…]`.
 
+mod address;
+
 use std::{collections::BTreeSet, ops::RangeInclusive, str::FromStr, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
-use hyper::http::uri::{Authority, PathAndQuery};
+use http::uri::{Authority, PathAndQuery};
 use id_proto::{
     Tags,
+    iroh_base::PublicKey,
     services::{Health, NameError, Offer, Principal, ServiceName},
 };
 
-use super::backend::Address;
+pub use self::address::{Address, Host};
 
 /// Origin: the default failure timeout.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
@@ -18,22 +21,33 @@ const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duratio
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
 
+/// The settings of a node's services. All of them reload.
+#[derive(Debug, Clone, Default)]
+pub struct Config {
+    /// The declared services.
+    pub specs: Vec<Spec>,
+    /// The keys that may use the node's identity, besides the data directory's `operator-key`.
+    pub users: BTreeSet<PublicKey>,
+    /// The node's other tags.
+    pub tags: Tags,
+}
+
 /// A declared service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spec {
-    pub(super) name: ServiceName,
-    pub(super) backend: Address,
-    pub(super) check: Check,
-    pub(super) http: HttpOptions,
-    pub(super) interval: Duration,
-    pub(super) timeout: Duration,
+    pub name: ServiceName,
+    pub backend: Address,
+    pub check: Check,
+    pub http: HttpOptions,
+    pub interval: Duration,
+    pub timeout: Duration,
     /// Empty for the roster's members, or for all holders of the secret if there is no roster.
-    pub(super) allow: Vec<Principal>,
-    pub(super) is_forwarded: bool,
+    pub allow: Vec<Principal>,
+    pub is_forwarded: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Check {
+pub enum Check {
     None,
     Tcp,
     Http(PathAndQuery),
@@ -41,11 +55,11 @@ pub(super) enum Check {
 
 /// The options of [`Check::Http`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct HttpOptions {
+pub struct HttpOptions {
     /// Empty for 200 to 299.
-    pub(super) statuses: Vec<RangeInclusive<u16>>,
-    pub(super) host: Option<Authority>,
-    pub(super) uses_tls: bool,
+    pub statuses: Vec<RangeInclusive<u16>>,
+    pub host: Option<Authority>,
+    pub uses_tls: bool,
 }
 
 /// Parses one declaration from each item.
@@ -72,13 +86,13 @@ pub fn check_room(specs: &[Spec], tags: &Tags) -> Result<()> {
 }
 
 impl Spec {
-    pub(super) fn offer(&self, health: Health) -> Offer {
+    pub fn offer(&self, health: Health) -> Offer {
         let port = if self.backend.is_local() { self.backend.port } else { 0 };
         Offer { name: self.name.clone(), port, health }
     }
 
     /// Returns whether the results of `other`'s check also hold for this service.
-    pub(super) fn has_check_of(&self, other: &Self) -> bool {
+    pub fn has_check_of(&self, other: &Self) -> bool {
         (&self.backend, &self.check, &self.http) == (&other.backend, &other.check, &other.http)
     }
 

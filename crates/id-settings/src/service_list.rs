@@ -15,7 +15,7 @@ use super::{
     items::{Item, Shape},
     kinds::{InvalidValue, Kind, TomlValue, items_of, occurrences},
 };
-use crate::services::{Spec, parse_all};
+use crate::service::{Spec, parse_all};
 
 /// The options that restrict access.
 const RESTRICTIONS: [&str; 2] = ["allow", "forward"];
@@ -213,7 +213,7 @@ impl Kind for ServiceList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::file::parse;
+    use crate::file::parse;
 
     const GUARDED: &str = "web=7001,check=/up;v=2,allow=ash";
 

@@ -22,7 +22,7 @@ const SEND_WINDOW: u64 = 3 * STREAM_WINDOW as u64;
 const IDLE_TIMEOUT_MILLIS: u32 = 180_000;
 
 /// Returns the settings of an outgoing connection.
-pub(super) fn outgoing() -> QuicTransportConfigBuilder {
+pub fn outgoing() -> QuicTransportConfigBuilder {
     QuicTransportConfig::builder()
         .max_concurrent_bidi_streams(0_u32.into())
         .max_concurrent_uni_streams(0_u32.into())
@@ -35,30 +35,32 @@ pub(super) fn outgoing() -> QuicTransportConfigBuilder {
 
 /// Returns the settings of an incoming connection, which has room for one request until
 /// [`Carrier::admit`].
-pub(super) fn unadmitted() -> QuicTransportConfigBuilder {
+pub fn unadmitted() -> QuicTransportConfigBuilder {
     let window = 4 * MAX_MESSAGE_LEN as u32;
     outgoing().max_concurrent_bidi_streams(1_u32.into()).receive_window(window.into())
 }
 
-/// Lets a connection survive an outage. Its peer must set the same, and must be watched by
-/// [`liveness`](super::liveness).
-pub(super) fn lasting(transport: QuicTransportConfigBuilder) -> QuicTransportConfigBuilder {
+/// Lets a connection survive an outage. Its peer must set the same, and must be watched for
+/// failures.
+pub fn lasting(transport: QuicTransportConfigBuilder) -> QuicTransportConfigBuilder {
     transport.max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT_MILLIS).into()))
 }
 
 /// A connection, shared by its streams.
 #[derive(Debug)]
-pub(super) struct Carrier {
-    pub(super) connection: Connection,
+pub struct Carrier {
+    /// The QUIC connection.
+    pub connection: Connection,
 }
 
 impl Carrier {
-    pub(super) fn new(connection: Connection) -> Arc<Self> {
+    /// Wraps a connection.
+    pub fn new(connection: Connection) -> Arc<Self> {
         Arc::new(Self { connection })
     }
 
     /// Gives an incoming connection its full window.
-    pub(super) fn admit(&self) {
+    pub fn admit(&self) {
         self.connection.set_receive_window(CONNECTION_WINDOW.into());
     }
 
@@ -79,7 +81,7 @@ impl Carrier {
 }
 
 /// Returns the code with which the peer has closed a connection.
-pub(super) fn close_code(error: &ConnectionError) -> Option<u64> {
+pub fn close_code(error: &ConnectionError) -> Option<u64> {
     match error {
         ConnectionError::ApplicationClosed(close) => Some(close.error_code.into_inner()),
         _ => None,

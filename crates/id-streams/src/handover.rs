@@ -28,18 +28,20 @@ const MAX_CANDIDATES: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The sending half of a [`Channel`].
-pub(super) type Output<'a> = Box<dyn AsyncWrite + Send + Unpin + 'a>;
+pub type Output<'a> = Box<dyn AsyncWrite + Send + Unpin + 'a>;
 
 /// A connection between a program and its node.
 #[derive(Debug)]
-pub(super) enum Channel {
+pub enum Channel {
+    /// The stream that carried the request.
     Quic(QuicStream),
+    /// A connection on loopback.
     Tcp(TcpStream),
 }
 
 impl Channel {
     /// Has the program continue over TCP, and waits until it does or declines.
-    pub(super) async fn hand_over(mut stream: QuicStream) -> io::Result<Self> {
+    pub async fn hand_over(mut stream: QuicStream) -> io::Result<Self> {
         let on_loopback = [(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()];
         let listener = TcpListener::bind::<&[SocketAddr]>(&on_loopback).await?;
         let token = rand::random();
@@ -72,7 +74,7 @@ impl Channel {
     }
 
     /// Returns the node's output, and a future that waits until the program has gone.
-    pub(super) fn split(&mut self) -> (Output<'_>, BoxFuture<'_, ()>) {
+    pub fn split(&mut self) -> (Output<'_>, BoxFuture<'_, ()>) {
         match self {
             Self::Quic(QuicStream { send, carrier, .. }) => {
                 (Box::new(&mut send.0), carrier.connection.closed().map(drop).boxed())
@@ -86,14 +88,15 @@ impl Channel {
     }
 
     /// Sends the last response.
-    pub(super) async fn end_with(self, response: &Response) -> io::Result<()> {
+    pub async fn end_with(self, response: &Response) -> io::Result<()> {
         match self {
             Self::Quic(mut stream) => stream.end_with(response).await,
             Self::Tcp(mut socket) => write_message(&mut socket, response).await,
         }
     }
 
-    pub(super) fn into_end(self) -> io::Result<End> {
+    /// Ends the messages, so that a connection's bytes can follow.
+    pub fn into_end(self) -> io::Result<End> {
         match self {
             Self::Quic(stream) => Ok(End::bare(stream)),
             Self::Tcp(socket) => End::tcp(socket),

@@ -1,6 +1,6 @@
 //! A local program's side of its exchange with the node.
 
-use std::io;
+use std::{io, time::Duration};
 
 use anyhow::{Context, Result};
 use bytes::BytesMut;
@@ -18,11 +18,13 @@ use tokio::{
 use super::{
     carrier::{self, Carrier},
     handover::Channel,
-    local::TIMEOUT,
     splice::End,
     stream::{QuicStream, invalid, read_message},
 };
 
+/// Timeout for the handshake and for sending the request. Origin: it equals the timeout of other
+/// requests.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most that is read from the program's input at once. Origin: the size of a pipe on Linux.
 const INPUT_LEN: usize = 64 << 10;
 
@@ -73,7 +75,7 @@ async fn send(
         stream.write(&flagged).await?;
         Ok(stream)
     };
-    timeout(TIMEOUT, send).await.ok().context("timed out")?
+    timeout(REQUEST_TIMEOUT, send).await.ok().context("timed out")?
 }
 
 /// The responses of the local node, which a connection's bytes may follow.

@@ -36,7 +36,10 @@ const RESET_DELAY: Duration = Duration::from_secs(5);
 
 /// One end of a forwarded connection.
 #[derive(Debug)]
-pub(super) enum End {
+pub struct End(Transport);
+
+#[derive(Debug)]
+enum Transport {
     Tcp(Tcp),
     Framed(Box<Framed>),
     /// A stream to a local program that has not moved to TCP.
@@ -46,36 +49,38 @@ pub(super) enum End {
 macro_rules! dispatch {
     ($end:expr, $it:ident => $call:expr) => {
         match $end {
-            End::Tcp($it) => $call,
-            End::Framed($it) => $call,
-            End::Bare($it) => $call,
+            Transport::Tcp($it) => $call,
+            Transport::Framed($it) => $call,
+            Transport::Bare($it) => $call,
         }
     };
 }
 
 impl End {
-    pub(super) fn tcp(stream: TcpStream) -> io::Result<Self> {
-        Tcp::new(stream).map(Self::Tcp)
+    /// Returns the end at a TCP connection.
+    pub fn tcp(stream: TcpStream) -> io::Result<Self> {
+        Tcp::new(stream).map(Transport::Tcp).map(Self)
     }
 
-    pub(super) fn framed(stream: QuicStream, budget: &Arc<Budget>) -> Self {
-        Self::Framed(Framed::new(stream, budget).into())
+    /// Returns the end at another node. Its window takes memory from `budget`.
+    pub fn framed(stream: QuicStream, budget: &Arc<Budget>) -> Self {
+        Self(Transport::Framed(Framed::new(stream, budget).into()))
     }
 
     pub(super) fn bare(stream: QuicStream) -> Self {
-        Self::Bare(Bare::new(stream).into())
+        Self(Transport::Bare(Bare::new(stream).into()))
     }
 
     /// Waits for data or the end of the input, and returns at most as much as `sink` takes now.
     pub(super) async fn read(&self, sink: Option<&Self>) -> io::Result<Option<Bytes>> {
         loop {
             // Data is awaited first, so that an idle connection holds neither a buffer nor credit.
-            dispatch!(self, it => it.readable().await)?;
+            dispatch!(&self.0, it => it.readable().await)?;
             let credit = match sink {
-                Some(Self::Framed(sink)) => Some(sink.credit().await),
+                Some(Self(Transport::Framed(sink))) => Some(sink.credit().await),
                 _ => None,
             };
-            match dispatch!(self, it => it.try_read(credit)) {
+            match dispatch!(&self.0, it => it.try_read(credit)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return result,
             }
@@ -84,46 +89,46 @@ impl End {
 
     /// Records that the bytes of a read have left the node's buffers.
     async fn consume(&self, len: usize) {
-        if let Self::Framed(it) = self {
+        if let Transport::Framed(it) = &self.0 {
             it.consume(len).await;
         }
     }
 
     pub(super) async fn write(&self, bytes: Bytes) -> io::Result<()> {
-        dispatch!(self, it => it.write(bytes).await)
+        dispatch!(&self.0, it => it.write(bytes).await)
     }
 
     /// Ends the output.
     pub(super) async fn finish(&self) -> io::Result<()> {
-        dispatch!(self, it => it.finish().await)
+        dispatch!(&self.0, it => it.finish().await)
     }
 
     /// Waits until the end takes no more data. It may still have some to read.
     pub(super) async fn failed(&self) -> io::Error {
-        dispatch!(self, it => it.failed().await)
+        dispatch!(&self.0, it => it.failed().await)
     }
 
     /// Does the end's background work. Returns if nothing more may be delivered.
     async fn drive(&self) -> io::Error {
-        match self {
-            Self::Tcp(_) => std::future::pending().await,
-            Self::Framed(it) => it.drive().await,
-            Self::Bare(it) => it.drive().await,
+        match &self.0 {
+            Transport::Tcp(_) => std::future::pending().await,
+            Transport::Framed(it) => it.drive().await,
+            Transport::Bare(it) => it.drive().await,
         }
     }
 
     /// Closes the end after both of its directions have ended.
     pub(super) async fn close(self) -> io::Result<()> {
-        match self {
-            Self::Tcp(it) => it.close(),
-            Self::Framed(it) => it.close().await,
-            Self::Bare(_) => Ok(()),
+        match self.0 {
+            Transport::Tcp(it) => it.close(),
+            Transport::Framed(it) => it.close().await,
+            Transport::Bare(_) => Ok(()),
         }
     }
 
     /// Resets the end after the data that was written to it.
     async fn reset(self) {
-        dispatch!(self, it => it.reset().await);
+        dispatch!(self.0, it => it.reset().await);
     }
 }
 
@@ -135,7 +140,7 @@ struct Failure {
 }
 
 /// Copies in both directions until both have ended. Adds the bytes from each end to `counts`.
-pub(super) async fn join(ends: [End; 2], counts: Option<&[AtomicU64; 2]>) -> io::Result<()> {
+pub async fn join(ends: [End; 2], counts: Option<&[AtomicU64; 2]>) -> io::Result<()> {
     let outcome = tokio::select! {
         biased;
         error = ends[0].drive() => return Err(error),

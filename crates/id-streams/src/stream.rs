@@ -12,36 +12,40 @@ use super::carrier::{Carrier, close_code};
 /// The error code of a stream whose source has failed.
 pub(super) const ABORTED: VarInt = VarInt::from_u32(1);
 
+/// Both halves of a stream, which keep its connection open.
 #[derive(Debug)]
-pub(super) struct QuicStream {
+pub struct QuicStream {
     pub(super) send: Sender,
     pub(super) recv: RecvStream,
     pub(super) carrier: Arc<Carrier>,
 }
 
 impl QuicStream {
-    pub(super) async fn open(carrier: &Arc<Carrier>) -> io::Result<Self> {
+    /// Opens a stream.
+    pub async fn open(carrier: &Arc<Carrier>) -> io::Result<Self> {
         let (send, recv) = carrier.connection.open_bi().await?;
         Ok(Self { send: Sender(send), recv, carrier: carrier.clone() })
     }
 
-    pub(super) async fn accept(carrier: &Arc<Carrier>) -> io::Result<Self> {
+    /// Accepts the peer's next stream.
+    pub async fn accept(carrier: &Arc<Carrier>) -> io::Result<Self> {
         let (send, recv) = carrier.connection.accept_bi().await?;
         Ok(Self { send: Sender(send), recv, carrier: carrier.clone() })
     }
 
-    pub(super) async fn write(&mut self, message: &impl Serialize) -> io::Result<()> {
+    /// Sends a message. Not cancel safe.
+    pub async fn write(&mut self, message: &impl Serialize) -> io::Result<()> {
         write_message(&mut self.send.0, message).await
     }
 
     /// Sends the last message, and waits until it has arrived.
-    pub(super) async fn end_with(&mut self, message: &impl Serialize) -> io::Result<()> {
+    pub async fn end_with(&mut self, message: &impl Serialize) -> io::Result<()> {
         self.write(message).await?;
         self.send.finish().await
     }
 
     /// Reads a message and its flag. Not cancel safe.
-    pub(super) async fn read<T: DeserializeOwned>(&mut self) -> io::Result<(T, bool)> {
+    pub async fn read<T: DeserializeOwned>(&mut self) -> io::Result<(T, bool)> {
         wire::decode_flagged(&read_message(&mut self.recv).await?).ok_or_else(invalid)
     }
 }
@@ -72,7 +76,8 @@ impl Drop for Sender {
     }
 }
 
-pub(super) async fn write_message(
+/// Writes a message with its length. Not cancel safe.
+pub async fn write_message(
     output: &mut (impl AsyncWrite + Unpin),
     message: &impl Serialize,
 ) -> io::Result<()> {
@@ -88,6 +93,7 @@ pub(super) async fn read_message(input: &mut (impl AsyncRead + Unpin)) -> io::Re
     Ok(body)
 }
 
-pub(super) fn invalid() -> io::Error {
+/// Returns the error for a malformed or unexpected message.
+pub fn invalid() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "invalid message")
 }

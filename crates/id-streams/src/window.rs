@@ -52,14 +52,15 @@ const MIN_RTT: Duration = Duration::from_millis(2);
 
 /// The node's memory for unread data.
 #[derive(Debug, Default)]
-pub(super) struct Budget {
+pub struct Budget {
     used: AtomicUsize,
     /// The part of it that is held by streams without a proven reader.
     unproven: AtomicUsize,
 }
 
 impl Budget {
-    pub(super) fn used(&self) -> usize {
+    /// Returns the bytes that all windows hold.
+    pub fn used(&self) -> usize {
         self.used.load(Relaxed)
     }
 }

@@ -1,10 +1,6 @@
 //! Creates iroh endpoints as the binaries configure them.
 
-#[cfg(feature = "settings")]
-mod log_filter;
-#[cfg(feature = "settings")]
 mod proxy;
-#[cfg(feature = "settings")]
 mod token;
 
 use std::{
@@ -12,8 +8,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use id_client::limited_transport;
-pub use id_discovery::{Hubs, MAX_RELAYS, ParseRelayError, Relay};
+use id_client::{Hubs, limited_transport};
 use id_proto::iroh_base::SecretKey;
 use iroh::{
     Endpoint, EndpointAddr,
@@ -23,13 +18,11 @@ use iroh::{
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-#[cfg(feature = "settings")]
-#[doc(hidden)]
 pub use self::{
-    log_filter::RelayLogFilter,
     proxy::configured_proxy,
     token::{configured_token, saved_token},
 };
+use crate::{bootstrap::checkup::note_proxy, net::relay_preset::Relay};
 
 /// Maximum number of TLS session tickets; resumption saves both sides their signatures. Origin:
 /// eight for each of 512 peers, at 0.6 kB each.
@@ -50,8 +43,8 @@ pub struct EndpointOptions {
 
 /// Binds an endpoint, without waiting for its connection to a relay.
 ///
-/// With the feature `program`, `HTTPS_PROXY`, `ALL_PROXY`, `NO_PROXY` and `ID_RELAY_TOKEN` apply. If a proxy is
-/// set, the paths to [`Relay::Custom`] relays are probed first, for about four seconds at most.
+/// `HTTPS_PROXY`, `ALL_PROXY`, `NO_PROXY` and `ID_RELAY_TOKEN` apply. If a proxy is set, the paths
+/// to [`Relay::Custom`] relays are probed first, for about four seconds at most.
 ///
 /// Relay certificates are verified against Mozilla's and the system's root certificates.
 ///
@@ -76,15 +69,11 @@ pub async fn bind_with_hubs(
         Relay::Disabled => CaTlsConfig::embedded(),
         Relay::Default | Relay::Custom(_) => system_roots().await,
     };
-    #[cfg(feature = "settings")]
-    let (proxy, options) = {
-        let token = configured_token().inspect_err(|error| warn!("{error:#}")).unwrap_or_default();
-        let relay = options.relay.with_token(token.as_deref());
-        (proxy::choose(&relay, &trust).await, EndpointOptions { relay, ..options })
-    };
+    let token = configured_token().inspect_err(|error| warn!("{error:#}")).unwrap_or_default();
+    let options = EndpointOptions { relay: options.relay.with_token(token.as_deref()), ..options };
+    let proxy = proxy::choose(&options.relay, &trust).await;
     let builder = || {
         let builder = builder(&options, hubs.as_ref()).ca_tls_config(trust.clone());
-        #[cfg(feature = "settings")]
         if let Some(proxy) = &proxy {
             return builder.proxy_url(proxy.clone());
         }
@@ -99,8 +88,7 @@ pub async fn bind_with_hubs(
     } else {
         builder().bind().await?
     };
-    #[cfg(feature = "settings")]
-    id_discovery::daemon::checkup::note_proxy(&endpoint, proxy);
+    note_proxy(&endpoint, proxy);
     Ok(endpoint)
 }
 
@@ -112,7 +100,6 @@ pub async fn bind_with_hubs(
 /// # Errors
 ///
 /// Fails if none of the addresses can be bound.
-#[doc(hidden)]
 pub async fn bind_beside(node: &EndpointAddr) -> io::Result<Endpoint> {
     let options = EndpointOptions { relay: Relay::Disabled, ..EndpointOptions::default() };
     let mut builder = builder(&options, None).clear_ip_transports();

@@ -1,7 +1,10 @@
 //! The internals that `id-node` and `id-cli` use. They may change in any release.
 
 #[cfg(feature = "daemon")]
-pub use crate::bootstrap::checkup;
+pub use crate::{
+    api::{beacon, endpoint, observer::Observer, probe},
+    bootstrap::checkup,
+};
 pub use crate::{
     bootstrap::dns::oneshot::{check_names, resolve_seed},
     core::{

@@ -1,4 +1,4 @@
-//! The test of whether an announced address leads to its node, shared with `id-cli`.
+//! The test of whether an announced address leads to its node.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -6,7 +6,6 @@ use std::{
 };
 
 use id_client::AddressPolicy;
-pub use id_discovery::daemon::responds_at;
 use id_proto::iroh_base::TransportAddr;
 
 /// Timeout of a handshake. Origin: QUIC retransmits after one second.

@@ -5,7 +5,7 @@ use std::{
     future::pending,
     io,
     sync::{
-        Arc,
+        Arc, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -16,9 +16,8 @@ use iroh::endpoint::RecvStream;
 use tokio::{io::AsyncReadExt, sync::Mutex, time::sleep};
 
 use super::{RESET_DELAY, reset_error};
-use crate::services::{
+use crate::{
     carrier::Carrier,
-    lock,
     stream::{QuicStream, Sender},
     window::MIN_WINDOW,
 };
@@ -27,7 +26,7 @@ use crate::services::{
 const READ_TIME: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
-pub(in crate::services) struct Bare {
+pub(super) struct Bare {
     send: Mutex<Sender>,
     recv: Mutex<RecvStream>,
     /// The bytes that were read, but not yet taken. Empty at the end of the input.
@@ -47,17 +46,21 @@ impl Bare {
         }
     }
 
+    fn pending(&self) -> MutexGuard<'_, Bytes> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) async fn readable(&self) -> io::Result<()> {
-        if lock(&self.pending).is_empty() {
+        if self.pending().is_empty() {
             let mut buffer = BytesMut::with_capacity(MIN_WINDOW);
             self.recv.lock().await.read_buf(&mut buffer).await?;
-            *lock(&self.pending) = buffer.freeze();
+            *self.pending() = buffer.freeze();
         }
         Ok(())
     }
 
     pub(super) fn try_read(&self, credit: Option<usize>) -> io::Result<Option<Bytes>> {
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending();
         let len = pending.len().min(credit.unwrap_or(usize::MAX));
         Ok((len > 0).then(|| pending.split_to(len)))
     }

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{MAX_CHUNK, reset_error};
-use crate::services::{
+use crate::{
     carrier::Carrier,
     stream::{ABORTED, QuicStream, Sender, invalid},
     window::{Budget, Window},
@@ -29,7 +29,7 @@ const MIN_BLOCK: usize = 2 << 10;
 const RELEASE_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(in crate::services) struct Framed {
+pub(super) struct Framed {
     state: watch::Sender<State>,
     writer: Mutex<Writer>,
     recv: Mutex<RecvStream>,

@@ -12,13 +12,13 @@ use socket2::SockRef;
 use tokio::{io::Interest, net::TcpStream, time::timeout};
 
 use super::{MAX_CHUNK, RESET_DELAY, reset_error};
-use crate::services::window::MIN_WINDOW;
+use crate::window::MIN_WINDOW;
 
 /// The smallest buffer for a read.
 const MIN_CHUNK: usize = 2 << 10;
 
 #[derive(Debug)]
-pub(in crate::services) struct Tcp {
+pub(super) struct Tcp {
     stream: TcpStream,
     /// The size of the next buffer, which follows that of the last read.
     next_len: AtomicUsize,

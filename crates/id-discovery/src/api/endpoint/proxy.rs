@@ -12,7 +12,6 @@ use hyper::{
     header::{HOST, HeaderValue, PROXY_AUTHORIZATION},
 };
 use hyper_util::client::proxy::matcher::Matcher;
-use id_discovery::daemon::{fetch_head, lookup_host};
 use id_proto::iroh_base::RelayUrl;
 use iroh::tls::CaTlsConfig;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
@@ -20,7 +19,7 @@ use tokio::{net::TcpStream, time::timeout};
 use tracing::{info, warn};
 use url::Url;
 
-use super::Relay;
+use crate::net::{http::fetch_head, relay_preset::Relay, resolver::lookup_host};
 
 /// Timeout of resolving an unreachable relay. Origin: a guess; a local name server is faster.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);

@@ -3,7 +3,8 @@
 use std::{env, path::Path};
 
 use anyhow::{Context, Result, ensure};
-use id_discovery::daemon::read_secret;
+
+use crate::store::secret_file::read_secret;
 
 /// The name of the credential, and of the node's copy in its data directory.
 const FILE: &str = "relay-token";
