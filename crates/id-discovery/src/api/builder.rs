@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use id_proto::{
     HostPort, Network, Seed, TagError, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
-    limits::DEFAULT_FAILURE_TIMEOUT,
     roster::RosterInvitation,
 };
 use iroh::Endpoint;
@@ -16,11 +15,11 @@ use super::{
 };
 use crate::{
     bootstrap::DhtBootstrap,
-    core::{AccessList, Role, overlay::Input},
-    net::{HostConfig, hosts::MAX_SEEDS},
+    core::{AccessList, Role},
+    net::hubs::RelayCounts,
     runtime::{
         ClaimedHost, NodeConfig, NodeError,
-        config::check_failure_timeout,
+        config::Running,
         rotation::{
             Launch, Prepared, SecretSettings,
             enrolment::{EnrolError, Search},
@@ -43,7 +42,6 @@ pub struct Builder {
     endpoint: Endpoint,
     /// Set if the endpoint is in another network already.
     host: Option<ClaimedHost>,
-    hosts: HostConfig,
     config: NodeConfig,
     /// The secret settings. Their `network` field is ignored in favour of `config.network`.
     secrets: SecretSettings,
@@ -52,10 +50,9 @@ pub struct Builder {
     roster: Option<(RosterInvitation, Vec<Seed>)>,
     join_timeout: Duration,
     expected_topic: Option<String>,
-    tags: Result<Tags, TagError>,
-    relays: Option<Vec<RelayUrl>>,
-    remember_gone: Option<Duration>,
-    failure_timeout: Duration,
+    /// The fault of the last tags that were set.
+    tag_error: Option<TagError>,
+    relay_counts: Option<Arc<RelayCounts>>,
     members_only: Option<bool>,
     warns_of_hubs: bool,
 }
@@ -71,20 +68,16 @@ impl Builder {
             ..NodeConfig::new(network)
         };
         config.membership.agent = concat!("id-discovery/", env!("ID_VERSION")).to_owned();
-        let (hosts, tags) = (HostConfig::default(), Ok(Tags::default()));
         Self {
             endpoint,
             host,
-            hosts,
             secrets: SecretSettings::of(config.network.clone()),
             config,
             roster: None,
             join_timeout: JOIN_TIMEOUT,
             expected_topic: None,
-            tags,
-            relays: None,
-            remember_gone: None,
-            failure_timeout: DEFAULT_FAILURE_TIMEOUT,
+            tag_error: None,
+            relay_counts: None,
             members_only: None,
             warns_of_hubs: true,
         }
@@ -175,16 +168,16 @@ impl Builder {
     }
 
     /// Sets the relays of the endpoint, such as [`Relay::urls`](crate::Relay::urls). See
-    /// [`Discovery::set_relays`].
+    /// [`NodeConfig::relays`].
     pub fn relays(mut self, relays: Vec<RelayUrl>) -> Self {
-        self.relays = Some(relays);
+        self.config.relays = relays;
         self
     }
 
     /// Reports the counters of the node's own relay in its status.
     #[doc(hidden)]
-    pub fn relay_counts(mut self, counts: std::sync::Arc<crate::net::hubs::RelayCounts>) -> Self {
-        self.hosts.relay = Some(counts);
+    pub fn relay_counts(mut self, counts: Arc<RelayCounts>) -> Self {
+        self.relay_counts = Some(counts);
         self
     }
 
@@ -215,7 +208,7 @@ impl Builder {
         mut self,
         tags: impl IntoIterator<Item = (K, V)>,
     ) -> Self {
-        self.tags = Tags::new(tags);
+        self.tag_error = Tags::new(tags).map(|tags| self.config.tags = tags).err();
         self
     }
 
@@ -239,13 +232,7 @@ impl Builder {
     /// # }
     /// ```
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = Seed>) -> Self {
-        self.hosts.seeds.extend(seeds);
-        self
-    }
-
-    /// Sets the port of seeds and DNS records that name none, instead of 4433.
-    pub fn default_port(mut self, port: u16) -> Self {
-        self.hosts.default_port = Some(port);
+        self.config.seeds.extend(seeds);
         self
     }
 
@@ -253,7 +240,7 @@ impl Builder {
     /// [`Relay`](crate::Relay). SRV records are then looked up for every name in
     /// [`NodeConfig::bootstrap_dns`].
     pub fn uses_system_dns(mut self) -> Self {
-        self.hosts.uses_system_dns = true;
+        self.config.uses_system_dns = true;
         self
     }
 
@@ -265,7 +252,7 @@ impl Builder {
     /// [`spawn`](Self::spawn) waits up to 2 s for the first result. The addresses apply to all
     /// networks of the endpoint, and can be set only for the first.
     pub fn advertise(mut self, hosts: impl IntoIterator<Item = HostPort>) -> Self {
-        self.hosts.advertise.extend(hosts);
+        self.config.advertise.extend(hosts);
         self
     }
 
@@ -290,7 +277,7 @@ impl Builder {
 
     /// Sets how long [`Discovery::gone`] lists a peer. The default is 72 hours.
     pub fn remember_gone(mut self, time: Duration) -> Self {
-        self.remember_gone = Some(time);
+        self.config.remember_gone = time;
         self
     }
 
@@ -300,7 +287,7 @@ impl Builder {
     /// The node announces its timeout, and each pair of nodes uses the longer of their two
     /// timeouts. Packet loss, delays and simultaneous failures extend the wait.
     pub fn failure_timeout(mut self, timeout: Duration) -> Self {
-        self.failure_timeout = timeout;
+        self.config.failure_timeout = timeout;
         self
     }
 
@@ -326,21 +313,14 @@ impl Builder {
     /// Unreachable bootstrap peers are not an error, unless an invitation to a roster has to be
     /// redeemed.
     pub async fn spawn(self) -> Result<Discovery, NodeError> {
-        let failure_timeout = check_failure_timeout(self.failure_timeout)?;
-        let (remember_gone, relays) = (self.remember_gone, self.relays.clone());
+        let config = self.config.clone();
         let (members_only, warns_of_hubs) = (self.members_only, self.warns_of_hubs);
         let mut node = self.prepare().await?.start().await?;
         if warns_of_hubs {
             node.warn_of_unused_hubs();
         }
-        if let Some(time) = remember_gone {
-            node.node().send(Input::RememberGone(time)).await;
-        }
-        if let Some(relays) = relays {
-            node.node().set_relays(relays).await;
-        }
-        node.node().send(Input::FailureTimeout(failure_timeout)).await;
-        Ok(Discovery::new(node, members_only))
+        let running = Running::start(&node, config).await?;
+        Ok(Discovery::new(node, running, members_only))
     }
 
     /// Redeems an invitation to a roster and saves the result in the [data directory](Self::data_dir),
@@ -354,19 +334,16 @@ impl Builder {
     }
 
     async fn prepare(self) -> Result<Prepared, NodeError> {
-        let Self { endpoint, host, hosts, config, secrets, roster, tags, .. } = self;
+        let Self { endpoint, host, config, secrets, roster, tag_error, relay_counts, .. } = self;
         config.check()?;
-        if hosts.seeds.len() > MAX_SEEDS {
-            return Err(NodeError::OutOfBounds("seeds"));
-        }
-        if host.is_some() && !hosts.advertise.is_empty() {
+        if host.is_some() && !config.advertise.is_empty() {
             return Err(NodeError::AdvertiseOnJoin);
         }
         // The search also tries the bootstrap peers, because the members named in the invitation
         // may have moved since it was made.
         let mut search = Search {
             peers: config.bootstrap.clone(),
-            hosts: hosts.clone(),
+            hosts: config.hosts(),
             dns_names: config.bootstrap_dns.clone(),
             mdns: config.mdns,
             timeout: self.join_timeout,
@@ -385,7 +362,10 @@ impl Builder {
                 return Err(NodeError::DataDirShared);
             }
         }
-        let launch = Launch { endpoint, host, config, tags: tags?, hosts, secrets };
+        if let Some(error) = tag_error {
+            return Err(error.into());
+        }
+        let launch = Launch { endpoint, host, config, relay_counts, secrets };
         let prepared = match roster {
             // Boxed, since unoptimised callers copy this large future on their stack.
             Some((invitation, hosts)) => {

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    Network, PeerEntry, Seed, SignedAnnouncement, Tags, Ticket,
-    iroh_base::{EndpointAddr, PublicKey, RelayUrl},
+    Network, PeerEntry, SignedAnnouncement, Tags, Ticket,
+    iroh_base::{EndpointAddr, PublicKey},
 };
 use iroh::{
     Endpoint,
@@ -13,13 +13,12 @@ use iroh::{
 };
 use iroh_gossip::TopicId;
 use n0_error::e;
-use tokio::time::Instant;
+use tokio::{sync::Mutex, time::Instant};
 
 use super::{builder::Builder, find::find, invitation::Invitation, loss};
 use crate::{
     core::{
         AccessList, Peer, RegisterError, View,
-        overlay::Input,
         standing::{Standing, StandingState},
     },
     gossip::{Audience, GossipError, GossipTopic},
@@ -28,7 +27,7 @@ use crate::{
     runtime::{
         NobodyMet, NodeError, PeerEvents,
         acceptor::Connections,
-        config::{check_failure_timeout, check_name},
+        config::{NodeConfig, Running},
         error::NoMatch,
         gate::{ConnectMemberError, Gate, MembersOnly},
         instance,
@@ -45,13 +44,14 @@ use crate::{
 /// [`Discovery::leave`] notifies the network; dropping the handle does not. Both leave the endpoint
 /// open.
 #[derive(Debug)]
-pub struct Discovery(pub(super) Rotation, Audience);
+pub struct Discovery(pub(super) Rotation, Audience, Box<Mutex<Running>>);
 
 impl Discovery {
     /// Wraps a started node. `members_only` is the argument of [`Builder::members_only`], if any.
-    pub(super) fn new(node: Rotation, members_only: Option<bool>) -> Self {
+    pub(super) fn new(node: Rotation, running: Running, members_only: Option<bool>) -> Self {
         let is_restricted = members_only.unwrap_or(node.first.is_private());
-        Self(node, if is_restricted { Audience::Members } else { Audience::Open })
+        let audience = if is_restricted { Audience::Members } else { Audience::Open };
+        Self(node, audience, Box::new(Mutex::new(running)))
     }
 
     /// Returns a builder for joining `network` on `endpoint`. The defaults need no bootstrap peer.
@@ -364,21 +364,6 @@ impl Discovery {
         self.0.node().forget(peer).await
     }
 
-    /// Sets how long [`Discovery::gone`] lists a peer. Cancel safe.
-    pub async fn remember_gone(&self, time: Duration) {
-        self.0.node().send(Input::RememberGone(time)).await;
-    }
-
-    /// Changes the [failure timeout](Builder::failure_timeout). Cancel safe.
-    ///
-    /// # Errors
-    ///
-    /// Fails unless it is between one second and ten minutes. The previous value stays.
-    pub async fn set_failure_timeout(&self, timeout: Duration) -> Result<(), NodeError> {
-        self.0.node().send(Input::FailureTimeout(check_failure_timeout(timeout)?)).await;
-        Ok(())
-    }
-
     /// Waits until this node has joined the network and fetched a peer's table, so that
     /// [`Discovery::peers`] is complete. Cancel safe.
     ///
@@ -501,51 +486,54 @@ impl Discovery {
         self.0.node().ticket()
     }
 
-    /// Changes the announced name. Cancel safe.
+    /// Changes the configuration of the running node.
+    ///
+    /// The node applies `name`, `tags`, `bootstrap`, `seeds`, `relays`, `failure_timeout`,
+    /// `remember_gone` and `membership.access`. It reads the other fields only when it starts, and
+    /// ignores their changes. If cancelled, the change may have been applied in part, and the next
+    /// one completes it.
+    ///
+    /// ```no_run
+    /// # async fn be_patient(id: &id_discovery::Discovery) -> Result<(), id_discovery::NodeError> {
+    /// id.reconfigure(|config| config.failure_timeout = std::time::Duration::from_secs(60)).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails if the new configuration is invalid. The previous one stays.
+    pub async fn reconfigure(&self, change: impl FnOnce(&mut NodeConfig)) -> Result<(), NodeError> {
+        self.2.lock().await.change(&self.0, change).await
+    }
+
+    /// [Changes](Self::reconfigure) the announced name.
     ///
     /// # Errors
     ///
     /// Fails if the name is invalid. The previous name stays.
     pub async fn set_name(&self, name: Option<String>) -> Result<(), NodeError> {
-        name.as_deref().map_or(Ok(()), check_name).map_err(NodeError::Name)?;
-        self.0.node().set_name(name).await;
-        Ok(())
+        self.reconfigure(|config| config.name = name).await
     }
 
-    /// Replaces the announced tags. Cancel safe.
+    /// [Replaces](Self::reconfigure) the announced tags.
     pub async fn set_tags(&self, tags: Tags) {
-        self.0.node().send(Input::Tags(tags)).await;
+        self.reconfigure(|config| config.tags = tags).await.expect("any tags are valid");
     }
 
-    /// Replaces the allow and deny lists.
+    /// [Replaces](Self::reconfigure) the allow and deny lists.
     ///
     /// On return, peers that are no longer admitted are disconnected and removed from the table,
-    /// bootstrap peers included. If cancelled, the change may or may not have been applied.
+    /// bootstrap peers included.
     pub async fn set_access(&self, list: AccessList) {
-        self.0.node().perform(Input::AccessChanged(list.into())).await;
+        self.reconfigure(|config| config.membership.access = list)
+            .await
+            .expect("any list is valid");
     }
 
-    /// Replaces the bootstrap peers, and starts joining through the new ones.
-    ///
-    /// Former bootstrap peers become ordinary peers. If cancelled, the change may or may not have
-    /// been applied.
+    /// [Replaces](Self::reconfigure) the bootstrap peers, and starts joining through the new ones.
+    /// Former bootstrap peers become ordinary peers.
     pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
-        self.0.node().set_bootstrap(peers).await;
-    }
-
-    /// Replaces the [seeds](Builder::seeds), and resolves them in the background. Only the first 64
-    /// are used.
-    pub fn set_seeds(&self, seeds: Vec<Seed>) {
-        self.0.set_seeds(seeds);
-    }
-
-    /// Sets the relays that the endpoint was configured with, which iroh does not expose. Cancel
-    /// safe.
-    ///
-    /// Unresponsive peers are then dialled at all of these relays, and the endpoint switches within
-    /// seconds when its home relay fails.
-    pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
-        self.0.node().set_relays(relays).await;
+        self.reconfigure(|config| config.bootstrap = peers).await.expect("any peers are valid");
     }
 
     /// Notifies the network that this node is leaving, and stops discovery.

@@ -1,17 +1,14 @@
 //! Settings that contain host names.
 
 pub(crate) use id_client::hosts::{LOOKUP_TIMEOUT, lookup_ips, records};
-use id_proto::{HostPort, Seed};
+use id_proto::Seed;
 
 /// Maximum number of seeds. Origin: the overlay keeps this many candidates.
 pub const MAX_SEEDS: usize = 64;
 
-/// Settings that contain host names. They are separate from [`crate::NodeConfig`], because a new
-/// field there would be a breaking change.
+/// The part of a [`crate::NodeConfig`] that the lookup of hosts needs.
 #[derive(Debug, Clone, Default)]
 pub struct HostConfig {
-    /// External addresses of this node.
-    pub advertise: Vec<HostPort>,
     /// Bootstrap peers that are named by their host.
     pub seeds: Vec<Seed>,
     /// The port of seeds and A or AAAA records that have none, if it is not [`Seed::DEFAULT_PORT`].
@@ -20,6 +17,4 @@ pub struct HostConfig {
     /// to those servers, so if this is `false`, they are made only for names that start with an
     /// underscore.
     pub uses_system_dns: bool,
-    /// The counters of the node's own relay, if it is a hub.
-    pub relay: Option<std::sync::Arc<super::hubs::RelayCounts>>,
 }

@@ -1,34 +1,44 @@
-//! The configuration of a node.
+//! The configuration of a node, and its changes while the node runs.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem::replace, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
-use id_proto::{HostPort, Network, iroh_base::EndpointAddr};
+use id_proto::{
+    HostPort, Network, Seed, Tags,
+    iroh_base::{EndpointAddr, RelayUrl},
+    limits::{DEFAULT_FAILURE_TIMEOUT, DEFAULT_REMEMBER_GONE},
+};
 
-use super::error::NodeError;
+use super::{error::NodeError, rotation::Rotation};
 #[cfg(feature = "blobs")]
 use crate::store::blobs::BlobStore;
 use crate::{
     bootstrap::DhtBootstrap,
-    core::{Role, failure_detector::FailureTimeout, membership::MembershipConfig},
-    net::AnnounceAddrs,
+    core::{Role, failure_detector::FailureTimeout, membership::MembershipConfig, overlay::Input},
+    net::{AnnounceAddrs, HostConfig, hosts::MAX_SEEDS},
     store::data_dir::DataDir,
 };
 
 /// Maximum number of DNS bootstrap names. Origin: a guess; a network has one, or one per site.
 pub const MAX_DNS_NAMES: usize = 8;
 
-/// The configuration of a node.
+/// The configuration of a node. Start from [`NodeConfig::new`], because later releases add fields.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
     /// The network to join.
     pub network: Network,
     /// The name to announce: 1 to 64 bytes, without control characters.
     pub name: Option<String>,
+    /// The tags to announce.
+    pub tags: Tags,
     /// Whether the node is a member or an observer.
     pub role: Role,
     /// Peers to join through, besides those found by mDNS, DNS or the DHT.
     pub bootstrap: Vec<EndpointAddr>,
+    /// Up to 64 further peers, named by their host. See [`Builder::seeds`](crate::Builder::seeds).
+    pub seeds: Vec<Seed>,
+    /// The port of seeds and of A or AAAA records that have none, if it is not 4433.
+    pub default_port: Option<u16>,
     /// Whether to join the gossip topic. Without it, the node finds no peers but still serves
     /// requests.
     pub gossip: bool,
@@ -44,8 +54,23 @@ pub struct NodeConfig {
     /// SRV queries go to the system's name servers. All others use the endpoint's resolver, which
     /// may fall back to public ones.
     pub bootstrap_dns: Vec<String>,
+    /// Whether the endpoint uses the system's name servers, as with the preset
+    /// [`Relay`](crate::Relay). SRV records are then looked up for every name in `bootstrap_dns`.
+    pub uses_system_dns: bool,
     /// The policy for which addresses to announce.
     pub announce_addrs: AnnounceAddrs,
+    /// External addresses of this node. See [`Builder::advertise`](crate::Builder::advertise).
+    pub advertise: Vec<HostPort>,
+    /// The relays that the endpoint was configured with, which iroh does not expose.
+    ///
+    /// Unresponsive peers are dialled at all of them, and the endpoint switches within seconds when
+    /// its home relay fails.
+    pub relays: Vec<RelayUrl>,
+    /// About how long a node may be unresponsive before it is reported lost. See
+    /// [`Builder::failure_timeout`](crate::Builder::failure_timeout).
+    pub failure_timeout: Duration,
+    /// How long [`Discovery::gone`](crate::Discovery::gone) lists a peer.
+    pub remember_gone: Duration,
     /// The limits and timers of the peer table.
     pub membership: MembershipConfig,
     /// The directory for state that survives a restart. Without one, nothing is saved.
@@ -61,13 +86,21 @@ impl NodeConfig {
     pub fn new(network: Network) -> Self {
         Self {
             name: None,
+            tags: Tags::default(),
             role: Role::Member,
             bootstrap: Vec::new(),
+            seeds: Vec::new(),
+            default_port: None,
             gossip: true,
             dht: None,
             mdns: false,
             bootstrap_dns: Vec::new(),
-            announce_addrs: AnnounceAddrs::Auto,
+            uses_system_dns: false,
+            announce_addrs: AnnounceAddrs::default(),
+            advertise: Vec::new(),
+            relays: Vec::new(),
+            failure_timeout: DEFAULT_FAILURE_TIMEOUT,
+            remember_gone: DEFAULT_REMEMBER_GONE,
             membership: MembershipConfig::new(&network),
             data_dir: None,
             #[cfg(feature = "blobs")]
@@ -83,6 +116,7 @@ impl NodeConfig {
 
     /// Validates the name, the limits, and that the required features are enabled.
     pub(crate) fn check(&self) -> Result<(), NodeError> {
+        check_failure_timeout(self.failure_timeout)?;
         self.name.as_deref().map_or(Ok(()), check_name).map_err(NodeError::Name)?;
         self.membership.check().map_err(NodeError::OutOfBounds)?;
         if self.dht.is_some() && cfg!(not(feature = "dht")) {
@@ -91,7 +125,17 @@ impl NodeConfig {
         if self.mdns && cfg!(not(feature = "mdns")) {
             return Err(NodeError::Lacks("mdns"));
         }
+        if self.seeds.len() > MAX_SEEDS {
+            return Err(NodeError::OutOfBounds("seeds"));
+        }
         Ok(())
+    }
+
+    /// Returns what the lookup of hosts needs.
+    #[doc(hidden)]
+    pub fn hosts(&self) -> HostConfig {
+        let Self { default_port, uses_system_dns, .. } = *self;
+        HostConfig { seeds: self.seeds.clone(), default_port, uses_system_dns }
     }
 
     /// Returns the dial policy, which includes the networks of the bootstrap peers.
@@ -100,12 +144,73 @@ impl NodeConfig {
     }
 }
 
+/// The configuration of a running node.
+#[derive(Debug)]
+pub(crate) struct Running {
+    config: NodeConfig,
+    /// Whether the last change was cancelled, so that the node may have only a part of `config`.
+    is_interrupted: bool,
+}
+
+impl Running {
+    /// Completes the start of `node` with `config`. It has started with the fields that its first
+    /// announcement and its first dials need, and with the defaults of the others.
+    pub(crate) async fn start(node: &Rotation, config: NodeConfig) -> Result<Self, NodeError> {
+        let NodeConfig { name, tags, bootstrap, seeds, membership, network, .. } = config.clone();
+        let started =
+            NodeConfig { name, tags, bootstrap, seeds, membership, ..NodeConfig::new(network) };
+        let mut running = Self { config: started, is_interrupted: false };
+        running.change(node, |it| *it = config).await?;
+        Ok(running)
+    }
+
+    /// Validates a change, and passes on to `node` each field that differs and can change.
+    pub(crate) async fn change(
+        &mut self,
+        node: &Rotation,
+        change: impl FnOnce(&mut NodeConfig),
+    ) -> Result<(), NodeError> {
+        let mut new = self.config.clone();
+        change(&mut new);
+        new.check()?;
+        let failure_timeout = check_failure_timeout(new.failure_timeout)?;
+        let old = replace(&mut self.config, new);
+        let (new, all) = (&self.config, replace(&mut self.is_interrupted, true));
+        if all || new.membership.access != old.membership.access {
+            node.node().perform(Input::AccessChanged(new.membership.access.clone().into())).await;
+        }
+        if all || new.name != old.name {
+            node.node().set_name(new.name.clone()).await;
+        }
+        if all || new.tags != old.tags {
+            node.node().send(Input::Tags(new.tags.clone())).await;
+        }
+        if all || new.remember_gone != old.remember_gone {
+            node.node().send(Input::RememberGone(new.remember_gone)).await;
+        }
+        if all || new.relays != old.relays {
+            node.node().set_relays(new.relays.clone()).await;
+        }
+        if all || new.failure_timeout != old.failure_timeout {
+            node.node().send(Input::FailureTimeout(failure_timeout)).await;
+        }
+        if all || new.seeds != old.seeds {
+            node.set_seeds(new.seeds.clone());
+        }
+        if all || new.bootstrap != old.bootstrap {
+            node.node().set_bootstrap(new.bootstrap.clone()).await;
+        }
+        self.is_interrupted = false;
+        Ok(())
+    }
+}
+
 /// Returns the dial policy of a member of `network` that joins through `bootstrap`.
 pub(crate) fn address_policy(network: &Network, bootstrap: &[EndpointAddr]) -> AddressPolicy {
     bootstrap.iter().fold(AddressPolicy::new(network), AddressPolicy::open)
 }
 
-pub(crate) fn check_failure_timeout(timeout: Duration) -> Result<FailureTimeout, NodeError> {
+fn check_failure_timeout(timeout: Duration) -> Result<FailureTimeout, NodeError> {
     FailureTimeout::new(timeout).ok_or(NodeError::OutOfBounds("failure_timeout"))
 }
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use id_discovery::{AccessList, Discovery};
+use id_discovery::{AccessList, Discovery, daemon::Observer};
 use id_node::{
-    Node, NodeConfig, Observer, PeerEvent, PeerEvents,
+    Node, NodeConfig, PeerEvent, PeerEvents,
     id_client::{
         Client, Crawler, FailKind, Limits,
         id_proto::{Network, SignedAnnouncement, TagSet, Tags, limits::MAX_TAGS_WAIT},
@@ -124,8 +124,7 @@ async fn listing_crawl_and_observer_have_whole_sets() {
         assert!(report.peers.iter().flat_map(|peer| &peer.announcement).any(|it| has(it, &tags)));
 
         let config = through(&[&seed], NodeConfig::observer(Network::public()));
-        let observer =
-            Observer::join(lab.endpoint().await, config, Default::default()).await.unwrap();
+        let observer = Observer::join(lab.endpoint().await, config).await.unwrap();
         awaited("the table", observer.settled()).await;
         assert!(observer.entries().iter().any(|entry| has(&entry.announcement, &tags)));
     })

@@ -186,3 +186,30 @@ async fn isolated_node_shuts_down() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn reconfigure_applies_all_of_a_change_or_nothing() {
+    lab(async |lab| {
+        let ash = lab.node(NodeConfig::new(Network::public())).await;
+        let birch = lab.node(through(&[&ash], NodeConfig::new(Network::public()))).await;
+        let tags = |text: &str| text.parse::<id_discovery::Tags>().unwrap();
+
+        let refused = birch.discovery().reconfigure(|config| {
+            (config.tags, config.failure_timeout) = (tags("refused=1"), std::time::Duration::ZERO);
+        });
+        assert!(matches!(refused.await, Err(id_discovery::NodeError::OutOfBounds(_))));
+        birch.discovery().set_name(Some("first".to_owned())).await.unwrap();
+        let named = ash.discovery().find(|peer| peer.name() == Some("first"));
+        assert_eq!(crate::lab::awaited("the name", named).await.tag("refused"), None);
+
+        let accepted = birch.discovery().reconfigure(|config| {
+            (config.name, config.tags) = (Some("second".to_owned()), tags("role=db"));
+        });
+        accepted.await.unwrap();
+        let has_both = |peer: &id_discovery::Peer| {
+            peer.name() == Some("second") && peer.tag("role") == Some("db")
+        };
+        crate::lab::awaited("both changes", ash.discovery().find(has_both)).await;
+    })
+    .await;
+}

@@ -70,10 +70,10 @@ async fn status_explains_seeds_that_yield_no_peer() {
             (silent.local_addr().unwrap(), "no response"),
             ("[::1]:1".parse().unwrap(), "no address of a bound IP version"),
         ] {
-            node.discovery().set_seeds(vec![seed(addr)]);
+            node.discovery().reconfigure(|it| it.seeds = vec![seed(addr)]).await.unwrap();
             await_status(lab, &node, text).await;
         }
-        node.discovery().set_seeds(Vec::new());
+        node.discovery().reconfigure(|it| it.seeds = Vec::new()).await.unwrap();
         await_status(lab, &node, "disabled").await;
     })
     .await;
@@ -97,7 +97,7 @@ async fn host_without_a_valid_proof_gets_no_gossip_connection() {
             let mock = lab.endpoint().await;
             mock.set_alpns(vec![META_ALPN.to_vec(), iroh_gossip::ALPN.to_vec()]);
             let node = lab.node(NodeConfig::new(private("apple"))).await;
-            node.discovery().set_seeds(vec![seed(socket(&mock))]);
+            node.discovery().reconfigure(|it| it.seeds = vec![seed(socket(&mock))]).await.unwrap();
             // A join would follow the first response at once, before the retry.
             let mut n_requests = 0;
             while n_requests < 2 {

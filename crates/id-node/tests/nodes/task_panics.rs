@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt, stream::BoxStream};
-use id_discovery::{BlobStore, DhtBootstrap, Discovery, Network, daemon::HostConfig};
+use id_discovery::{BlobStore, DhtBootstrap, Discovery, Network};
 use id_node::{
     DaemonOptions, Node, NodeConfig,
     iroh::{
@@ -39,12 +39,11 @@ async fn node(lab: &Lab, dht: Option<DhtBootstrap>) -> Node {
     let config = NodeConfig {
         dht,
         blobs: Some(BlobStore::Memory),
+        advertise: vec!["localhost".parse().unwrap()],
         announce_addrs: id_discovery::AnnounceAddrs::All,
         ..NodeConfig::new(Network::public())
     };
-    let hosts = HostConfig { advertise: vec!["localhost".parse().unwrap()], ..Default::default() };
-    let options = DaemonOptions { hosts, ..Default::default() };
-    Node::spawn_daemon(lab.endpoint().await, config, options).await.unwrap().0
+    Node::spawn_daemon(lab.endpoint().await, config, DaemonOptions::default()).await.unwrap().0
 }
 
 #[tokio::test]

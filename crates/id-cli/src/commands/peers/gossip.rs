@@ -11,13 +11,11 @@ use id_client::{
     AddressPolicy, AskError, FailKind, Hubs, StandingState, StartNode, StopReason, Verdict,
     id_proto::{PeerEntry, SignedAnnouncement, Source, iroh_base::EndpointAddr},
 };
-use id_node::{NodeConfig, Observer, endpoint::Relay};
+use id_discovery::{DhtBootstrap, NodeConfig, Relay, daemon::Observer};
+use id_render::{Absence, Document, Extras, Header, model::Heard};
 use tokio::time::{Instant, interval, sleep_until, timeout};
 
 use super::{Outcome, Search, Silence};
-use id_discovery::{DhtBootstrap, daemon::HostConfig};
-use id_render::{Absence, Document, Extras, Header, model::Heard};
-
 use crate::{commands::node_state::absence, exit::CliError, stderr};
 
 /// Interval for checking `--max-peers` and updating the progress.
@@ -40,13 +38,13 @@ impl Search<'_> {
             dht: (cfg!(feature = "dht") && self.may_use_dht(bootstrap)).then(DhtBootstrap::default),
             mdns: settings.mdns,
             bootstrap_dns: settings.bootstrap_dns.clone(),
+            uses_system_dns: true,
             ..NodeConfig::observer(settings.network.clone())
         };
         if !can_bootstrap(&config) {
             return Err(no_bootstrap().into());
         }
-        let hosts = HostConfig { uses_system_dns: true, ..HostConfig::default() };
-        let observer = Observer::join(self.endpoint.clone(), config, hosts);
+        let observer = Observer::join(self.endpoint.clone(), config);
         let observer = observer.await.context("can't join the network")?;
         let (stopped_by, first) = self.listen_until_joined(&observer, bootstrap).await;
         let mut entries = observer.entries();

@@ -7,7 +7,7 @@ use std::{
 };
 
 use id_client::AddressPolicy;
-use id_proto::{NetworkTag, SignedAnnouncement, Tags, iroh_base::EndpointAddr};
+use id_proto::{NetworkTag, SignedAnnouncement, iroh_base::EndpointAddr};
 use iroh::Endpoint;
 use tokio::{
     sync::{mpsc, watch},
@@ -76,7 +76,6 @@ impl Instance {
     pub(crate) fn enter(
         host: Arc<Host>,
         config: NodeConfig,
-        tags: Tags,
         options: StartOptions,
     ) -> Result<Self, NodeError> {
         if host.networks.has(config.network.tag()) {
@@ -104,7 +103,7 @@ impl Instance {
         warn_if_taken(config.name.as_deref(), name.as_deref());
         let facts = OwnFacts { name, blob_count: 0, addrs };
         let mut membership = membership(&endpoint, &config, here, &facts, clock);
-        membership.begin_with_tags(tags, clock.now());
+        membership.begin_with_tags(config.tags.clone(), clock.now());
         let mut first = membership.take_outputs();
         membership.remember(remembered.clone(), clock.now());
         let (known, ips) = known_peers(&config, &options, clock.now().unix);

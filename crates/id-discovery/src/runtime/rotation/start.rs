@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use id_client::Hubs;
-use id_proto::{Network, Seed, Tags, iroh_base::SecretKey, roster::RosterInvitation};
+use id_proto::{Network, Seed, iroh_base::SecretKey, roster::RosterInvitation};
 use iroh::Endpoint;
 use tokio::sync::{mpsc, watch};
 use tracing::warn;
@@ -22,7 +22,7 @@ use crate::{
         trust::{Files, Setup, Trust},
     },
     gossip::AppTopics,
-    net::{Advertiser, Clock, HostConfig, Supervisor},
+    net::{Advertiser, Clock, Supervisor, hubs::RelayCounts},
     rpc::SecretsHandle,
     runtime::{
         ClaimedHost, EventSender, Instance, NodeConfig, NodeError, StartOptions, gate::Gate,
@@ -59,8 +59,8 @@ pub(crate) struct Launch {
     pub(crate) host: Option<ClaimedHost>,
     /// A validated configuration, whose network is ignored.
     pub(crate) config: NodeConfig,
-    pub(crate) tags: Tags,
-    pub(crate) hosts: HostConfig,
+    /// The counters of the node's own relay, if it is a hub.
+    pub(crate) relay_counts: Option<Arc<RelayCounts>>,
     pub(crate) secrets: SecretSettings,
 }
 
@@ -111,10 +111,10 @@ impl Prepared {
 
     /// Resolves the advertised hosts, and starts the node.
     pub(crate) async fn start(self) -> Result<Rotation, NodeError> {
-        let Launch { endpoint, hosts, .. } = &self.launch;
+        let Launch { endpoint, config, .. } = &self.launch;
         let supervisor = Supervisor::inheriting();
         let advertiser = match self.launch.host {
-            None => Advertiser::start(endpoint, &hosts.advertise, &supervisor).await,
+            None => Advertiser::start(endpoint, &config.advertise, &supervisor).await,
             Some(_) => Ok(Advertiser::default()),
         };
         self.start_with(advertiser.map_err(NodeError::advertising)?, supervisor)
@@ -128,14 +128,14 @@ impl Prepared {
         supervisor: Supervisor,
     ) -> Result<Rotation, NodeError> {
         let Self { launch, claim, enrolled } = self;
-        let Launch { endpoint, host, config, tags, mut hosts, secrets: settings } = launch;
+        let Launch { endpoint, host, config, relay_counts, secrets: settings } = launch;
         let (events, is_first) = (EventSender::default(), host.is_none());
         let claim_host = || {
             ClaimedHost::new(
                 endpoint.clone(),
                 &config,
                 &events,
-                (advertiser, hosts.relay.clone()),
+                (advertiser, relay_counts),
                 supervisor,
             )
         };
@@ -173,6 +173,7 @@ impl Prepared {
         let restrictions = secrets.restrictions(&[], host.clock.now().unix.as_secs());
         let (data_dir, uses_mdns) = (config.data_dir.clone(), config.mdns);
         let (wanted, slot) = (secrets.wanted(), Arc::new(OnceLock::new()));
+        let mut hosts = config.hosts();
         hosts.seeds.extend(invited_hosts.iter().cloned());
         let options = StartOptions {
             hosts,
@@ -191,7 +192,7 @@ impl Prepared {
         let membership =
             MembershipConfig { network_tag, address_policy, ..config.membership.clone() };
         let config = NodeConfig { network: wanted.used, membership, ..config };
-        let node = Arc::new(Instance::enter(host.clone(), config, tags, options)?);
+        let node = Arc::new(Instance::enter(host.clone(), config, options)?);
         let (context, view, contexts) = (node.context.clone(), node.watch(), node.contexts.clone());
         sponsor.inspect(|(id, addr)| context.routes.reached_at(*id, *addr));
 
