@@ -31,7 +31,7 @@ use id_discovery::{BlobStore, DataDir};
 
 #[cfg(windows)]
 pub(crate) use self::windows_service::status as service_manager;
-pub(crate) use crate::settings::{Args, Command, Config, Given, Settings};
+pub(crate) use id_settings::{Args, Command, Config, Given, Settings};
 
 /// Exit code for a runtime failure.
 pub(crate) const EXIT_FAILURE: u8 = 1;

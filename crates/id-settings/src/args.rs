@@ -12,15 +12,14 @@ use clap::{
 };
 use clap_complete::Shell;
 use id_discovery::daemon::text::{without_line_end, without_tickets};
+use id_terminal::is_coloured;
 
 use super::{
     change::Change,
     enrolment::Enrolment,
     log::LogLevel,
-    options::Options,
-    table::{SETTINGS, Setting},
+    table::{Options, SETTINGS, Setting},
 };
-use crate::terminal::is_coloured;
 
 const AFTER_LONG_HELP: &str = "\
 Examples:
@@ -56,7 +55,6 @@ Without `init`, `join` or a secret, a new node enters the public network.
 `id-node --help` lists all options. `id-cli` lists peers, and invites and revokes machines.";
 
 /// The commands of `id-cli` that a user may try on `id-node`.
-#[doc(hidden)]
 pub const CLI_COMMANDS: [&str; 19] = [
     "peers",
     "watch",
@@ -82,8 +80,8 @@ pub const CLI_COMMANDS: [&str; 19] = [
 /// The options that select the node which `leave` and `config` act on.
 const SELECTORS: [&str; 2] = ["data_dir", "config"];
 
-/// The subcommand that is equivalent to giving none. It is not a variant of [`Command`], because
-/// that enum is public and exhaustive.
+/// The subcommand that is equivalent to giving none. It is not a variant of [`Command`], so that
+/// it parses as no subcommand.
 const SERVE: &str = "serve";
 
 /// clap's rendering of a switch's optional value, which the help omits.
@@ -152,7 +150,7 @@ impl Args {
     /// subcommand, and empty variables count as unset.
     pub fn command_line() -> clap::Command {
         let about = Self::command().get_about().cloned().unwrap_or_default();
-        let others = SETTINGS.iter().filter(|it| !it.is_option()).map(Setting::arg);
+        let others = SETTINGS.iter().filter(|it| !it.traits.is_diagnosed).map(Setting::arg);
         let command = Enrolment::augment_subcommands(Self::command().args(others));
         let command = command.mut_subcommand("config", |config| {
             let about = config.get_about().cloned().unwrap_or_default();
@@ -166,7 +164,6 @@ impl Args {
 
     /// Returns the definition used for help. A subcommand that starts no node lists at most the
     /// options that select the node to act on.
-    #[doc(hidden)]
     pub fn for_help() -> clap::Command {
         let root = Self::command_line();
         // A command's own argument takes the place of a global one with the same id.
@@ -181,8 +178,9 @@ impl Args {
         })
     }
 
-    pub fn of(matches: &ArgMatches) -> Self {
+    pub(super) fn of(matches: &ArgMatches) -> Self {
         let mut args = Self::from_arg_matches(matches).unwrap_or_else(|error| exit_with(&error));
+        args.options = Options::of(matches);
         if args.verbose > 0 {
             args.options.log_level = Some(LogLevel::of_verbosity(args.verbose));
         }

@@ -1,5 +1,4 @@
 //! The subcommands `config set` and `config unset`, and their effect on a layer.
-//! [`Config`](super::Config) is exhaustive and public, so it cannot gain variants.
 
 use std::fmt;
 
@@ -9,10 +8,10 @@ use clap::{ArgMatches, FromArgMatches, Subcommand};
 use super::{
     SERVICE, TAG,
     items::{Item, Shape},
-    layer::Values,
+    options::Values,
     saved::Saved,
     service_list::{ServiceList, name_of},
-    table::{Layer, SavedBy, Setting},
+    table::{Options, SavedBy, Setting},
     tags::TagList,
 };
 
@@ -134,13 +133,13 @@ impl Changed {
 
     /// Returns whether a node with these effective values has what the change asks of `key`.
     pub fn is_in_force(&self, key: &str, values: &Values) -> bool {
-        let layer = Layer::of_values(values);
+        let layer = Options::of_values(values);
         self.goals.iter().filter(|it| it.setting.key == key).all(|it| it.is_met(&layer))
     }
 }
 
 impl Goal {
-    fn is_met(&self, layer: &Layer) -> bool {
+    fn is_met(&self, layer: &Options) -> bool {
         let actual = self.setting.valid_items(layer);
         match self.wish {
             Wish::Exactly => self.is_included(&actual) && actual.len() == self.items.len(),
@@ -156,7 +155,7 @@ impl Goal {
     }
 
     /// Fails if a later word of the same command has replaced the value.
-    fn check_kept(&self, layer: &Layer) -> Result<()> {
+    fn check_kept(&self, layer: &Options) -> Result<()> {
         let key = self.setting.name();
         let advice = match self.setting.shape {
             Shape::List => format!("write {key}=FIRST,SECOND, or add with {key}+=VALUE"),
@@ -211,7 +210,7 @@ fn ensure_has_items(setting: &Setting) -> Result<()> {
     Ok(())
 }
 
-fn set(layer: &mut Layer, key: &str, value: &str) -> Result<Goal> {
+fn set(layer: &mut Options, key: &str, value: &str) -> Result<Goal> {
     let added = key.strip_suffix('+');
     let (setting, name) = find(added.unwrap_or(key))?;
     let key = setting.name();
@@ -232,7 +231,7 @@ fn set(layer: &mut Layer, key: &str, value: &str) -> Result<Goal> {
         _ => "an entry",
     };
     ensure!(!items.is_empty(), "{key}: expected {example}");
-    let (mut all, mut extended) = ((setting.items)(layer).context(key)?, Layer::default());
+    let (mut all, mut extended) = ((setting.items)(layer).context(key)?, Options::default());
     let merge = |new: Item| match new.namesake(&all) {
         Some(saved) => (setting.merge)(None, &new, saved),
         None => new,
@@ -244,11 +243,11 @@ fn set(layer: &mut Layer, key: &str, value: &str) -> Result<Goal> {
     Ok(Goal { setting, items, wish: Wish::Including })
 }
 
-fn unset(layer: &mut Layer, key: &str) -> Result<Goal> {
+fn unset(layer: &mut Options, key: &str) -> Result<Goal> {
     let (setting, name) = find(key)?;
     let Some(name) = name else {
         let items = setting.valid_items(layer);
-        (setting.copy)(layer, &Layer::default());
+        (setting.copy)(layer, &Options::default());
         let wish = if items.is_empty() { Wish::Unset } else { Wish::Without };
         return Ok(Goal { setting, items, wish });
     };
@@ -272,8 +271,8 @@ fn unset(layer: &mut Layer, key: &str) -> Result<Goal> {
 }
 
 /// Returns a layer that has only this value of `setting`, or of its item `name`.
-fn parse(setting: &Setting, name: Option<&str>, value: &str) -> Result<Layer> {
-    let mut layer = Layer::default();
+fn parse(setting: &Setting, name: Option<&str>, value: &str) -> Result<Options> {
+    let mut layer = Options::default();
     match (setting.key, name) {
         (TAG, Some(key)) => layer.tag = Some(TagList::Items(vec![format!("{key}={value}")])),
         (_, Some(name)) => layer.service = Some(ServiceList::new(vec![format!("{name}={value}")])),
@@ -313,7 +312,7 @@ mod tests {
         let mut saved = Saved::read(dir.path()).unwrap();
         for command in commands {
             let words = ["id-node", "config"].into_iter().chain(command.split(' '));
-            let matches = crate::settings::Args::command_line().try_get_matches_from(words)?;
+            let matches = crate::Args::command_line().try_get_matches_from(words)?;
             saved = Change::of(&matches).unwrap().apply(&saved)?.saved;
         }
         let lines = saved.text().unwrap_or_default().lines();

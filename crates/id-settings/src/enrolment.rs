@@ -1,5 +1,4 @@
-//! The subcommands `init`, `join` and `leave`. [`Command`](super::Command) is exhaustive and public, so it
-//! cannot gain variants.
+//! The subcommands `init`, `join` and `leave`.
 
 use std::{fmt, path::PathBuf};
 

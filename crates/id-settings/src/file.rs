@@ -6,9 +6,8 @@ use id_discovery::daemon::text;
 
 use super::{
     kinds::InvalidValue,
-    options::Options,
     service_list::ServiceList,
-    table::{Layer, Setting},
+    table::{Options, Setting},
 };
 
 /// Maximum size of a configuration file, in bytes. Origin: fits 1,000 listed peers with long
@@ -19,7 +18,7 @@ pub const MAX_CONFIG_LEN: usize = 128 * 1024;
 pub(super) const SAVED_MARK: &str = "# Saved by `id-node init`";
 
 /// The 1-based line number of each key in a file. Nested keys are dotted: `tag.role`.
-pub type KeyLines = BTreeMap<String, usize>;
+pub(super) type KeyLines = BTreeMap<String, usize>;
 
 /// An error in a configuration file. None of the file's settings is applied.
 #[derive(Debug, thiserror::Error)]
@@ -53,38 +52,20 @@ impl fmt::Display for Key<'_> {
 }
 
 impl Options {
-    /// Reads and parses a file.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the file is unreadable, too long or invalid.
-    pub fn read(path: &Path) -> Result<Self, ConfigFileError> {
-        Self::read_with_lines(path).map(|(file, _)| file)
-    }
-
-    /// Reads and parses a file, and also returns the line of each key.
-    ///
-    /// # Errors
-    ///
-    /// See [`Options::read`].
-    pub fn read_with_lines(path: &Path) -> Result<(Self, KeyLines), ConfigFileError> {
-        read(path).map(|it| (it.layer.options(), it.lines))
-    }
-
     /// Parses the text of a file.
     ///
     /// # Errors
     ///
     /// Fails if the text is invalid or exceeds [`MAX_CONFIG_LEN`].
     pub fn parse(text: &str) -> Result<Self, ConfigFileError> {
-        parse(text).map(|it| it.layer.options())
+        parse(text).map(|it| it.layer)
     }
 }
 
 /// The content of a file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Document {
-    pub(super) layer: Layer,
+    pub(super) layer: Options,
     pub(super) lines: KeyLines,
     /// The keys that are not settings.
     pub(super) unknown: Vec<String>,

@@ -22,8 +22,7 @@ use super::{
     file,
     items::Shape,
     layers::Layers,
-    options::Options,
-    table::{Layer, SETTINGS, SavedBy, Setting},
+    table::{Options, SETTINGS, SavedBy, Setting},
 };
 
 /// The flags and environment variables, which are fixed for the life of the process.
@@ -31,8 +30,8 @@ use super::{
 pub struct Given {
     /// The flags and variables, merged. An option that the caller changes here counts as a flag.
     pub args: Args,
-    flags: Layer,
-    variables: Layer,
+    flags: Options,
+    variables: Options,
     enrolment: Option<Enrolment>,
     change: Option<Change>,
     pub(super) saving: Saving,
@@ -72,8 +71,8 @@ impl Given {
     pub fn of_options(config: Option<PathBuf>, options: Options) -> Self {
         Self {
             args: Args { config, options, verbose: 0, command: None },
-            flags: Layer::default(),
-            variables: Layer::default(),
+            flags: Options::default(),
+            variables: Options::default(),
             enrolment: None,
             change: None,
             saving: Saving::Never,
@@ -82,22 +81,14 @@ impl Given {
         }
     }
 
-    /// Adds the flag `--internet`, which [`Options`] lacks, if `is_given`.
-    #[doc(hidden)]
-    pub fn with_internet(mut self, is_given: bool) -> Self {
-        self.flags.internet = is_given.then_some(true);
-        self
-    }
-
     /// Parses flags and variables as separate layers.
     pub(super) fn of(line: impl IntoIterator<Item = OsString>) -> Self {
         let matches = |command: clap::Command, line| {
             command.try_get_matches_from(line).unwrap_or_else(|usage| exit_with(&usage))
         };
         let settings = |command, line| {
-            let matches = matches(command, line);
-            let args = Args::of(&matches);
-            (Layer::of(&matches).with_options(&args.options), args)
+            let args = Args::of(&matches(command, line));
+            (args.options.clone(), args)
         };
         let reset = Resettable::<OsStr>::Reset;
         let without_variables = Args::command_line()
@@ -115,7 +106,7 @@ impl Given {
         }
         let args = Args {
             config: args.config.or(config),
-            options: flags.or(&variables).options(),
+            options: flags.or(&variables),
             command: change.is_none().then(|| Args::of(&subcommands).command).flatten(),
             ..args
         };
@@ -133,19 +124,16 @@ impl Given {
     }
 
     /// Returns the subcommand `init`, `join` or `leave`, if one is given.
-    #[doc(hidden)]
     pub fn enrolment(&self) -> Option<&Enrolment> {
         self.enrolment.as_ref()
     }
 
     /// Returns the subcommand `config set` or `config unset`, if one is given.
-    #[doc(hidden)]
     pub fn change(&self) -> Option<&Change> {
         self.change.as_ref()
     }
 
     /// Returns the same settings for a service, with its directory and its file as defaults.
-    #[doc(hidden)]
     pub fn for_service(&self, data_dir: PathBuf, config: Option<PathBuf>) -> Self {
         let args = Args { config: self.args.config.clone().or(config), ..self.args.clone() };
         Self { args, default_dir: Some(data_dir), ..self.clone() }
@@ -157,7 +145,6 @@ impl Given {
     /// # Errors
     ///
     /// Fails if the file is unreadable or invalid.
-    #[doc(hidden)]
     pub fn import_saved(&mut self) -> Result<()> {
         let Some((path, document)) = self.read_file()?.filter(|(_, it)| it.is_saved) else {
             return Ok(());
@@ -166,31 +153,27 @@ impl Given {
         let imported = imported.anchored(path.parent().unwrap_or(&path));
         let [flags, variables] = self.layers();
         self.flags = flags.or(&imported.only(|it| !variables.overrides(it)));
-        (self.args.config, self.args.options) = (None, self.flags.or(&variables).options());
+        (self.args.config, self.args.options) = (None, self.flags.or(&variables));
         Ok(())
     }
 
     /// Leaves the saved settings as they are, as a start without a subcommand does.
-    #[doc(hidden)]
     pub fn keep_saved(&mut self) {
         self.saving = Saving::Never;
     }
 
     /// Returns whether the command has yet to save its flags.
-    #[doc(hidden)]
     pub fn is_saving(&self) -> bool {
         self.saving == Saving::Pending
     }
 
     /// Records that the value of this flag is stored in another file, and not in the saved
     /// settings.
-    #[doc(hidden)]
     pub fn store_elsewhere(&mut self, key: &'static str) {
         self.stored_elsewhere.push(key);
     }
 
     /// Returns the keys of the flags that `init` and `join` save.
-    #[doc(hidden)]
     pub fn flags_to_save(&self) -> Vec<&'static str> {
         self.flags.settings().filter(|it| self.saves(it)).map(|it| it.key).collect()
     }
@@ -201,7 +184,6 @@ impl Given {
 
     /// Returns the variables and flags of `init` or `join` that are not saved, and so would not
     /// apply to a later start.
-    #[doc(hidden)]
     pub fn unsaved(&self) -> Vec<String> {
         let variables = self.variables.settings().filter(|it| !self.flags.overrides(it));
         let flag =
@@ -210,26 +192,25 @@ impl Given {
     }
 
     /// Returns the flags that `init` and `join` record, wherever their values are stored.
-    pub(super) fn recorded_flags(&self) -> Layer {
+    pub(super) fn recorded_flags(&self) -> Options {
         self.flags.only(|it| it.traits.saved == SavedBy::All)
     }
 
     /// Returns the flags and the variables.
-    pub(super) fn layers(&self) -> [Layer; 2] {
+    pub(super) fn layers(&self) -> [Options; 2] {
         let (mut flags, mut variables) = (self.flags.clone(), self.variables.clone());
-        let view = self.args.options.layer();
         for setting in self.edited() {
-            (setting.copy)(&mut flags, &view);
-            (setting.copy)(&mut variables, &Layer::default());
+            (setting.copy)(&mut flags, &self.args.options);
+            (setting.copy)(&mut variables, &Options::default());
         }
         [flags, variables]
     }
 
     /// Returns the options that the caller has changed in [`Self::args`].
     pub(super) fn edited(&self) -> impl Iterator<Item = &'static Setting> + use<> {
-        let parsed = self.flags.or(&self.variables).options().values();
+        let parsed = self.flags.or(&self.variables).values();
         let current = self.args.options.values();
-        SETTINGS.iter().filter(move |it| it.is_option() && parsed[it.key] != current[it.key])
+        SETTINGS.iter().filter(move |it| parsed[it.key] != current[it.key])
     }
 
     /// Reads the configuration file and adds it as the lowest layer. [`Settings`](super::Settings)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use id_discovery::daemon::text::{seen, without_tickets};
 use id_proto::Network;
 
-use super::table::{Layer, SETTINGS, Setting};
+use super::table::{Options, SETTINGS, Setting};
 
 /// An entry of a list, a tag, a service, or the whole value of any other setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Setting {
     }
 
     /// Returns the items of `old` that `new` lacks, or has with another value.
-    pub(super) fn lost(&self, old: &Layer, new: &Layer) -> Vec<Item> {
+    pub(super) fn lost(&self, old: &Options, new: &Options) -> Vec<Item> {
         let (old, new) = (self.valid_items(old), self.valid_items(new));
         let texts: BTreeMap<_, _> = new.iter().map(|it| (&it.name, &it.text)).collect();
         let is_kept = |it: &Item| {
@@ -57,14 +57,14 @@ impl Setting {
     }
 
     /// Returns whether both layers have the same items, in any order.
-    pub(super) fn is_same(&self, one: &Layer, other: &Layer) -> bool {
+    pub(super) fn is_same(&self, one: &Options, other: &Options) -> bool {
         (self.is_set)(one) == (self.is_set)(other)
             && self.lost(one, other).is_empty()
             && self.lost(other, one).is_empty()
     }
 
     /// Returns the items, or a placeholder for a value that cannot be divided.
-    pub(super) fn valid_items(&self, layer: &Layer) -> Vec<Item> {
+    pub(super) fn valid_items(&self, layer: &Options) -> Vec<Item> {
         let invalid = || Item { name: String::new(), text: "an invalid value".to_owned() };
         (self.items)(layer).unwrap_or_else(|_| vec![invalid()])
     }
@@ -83,7 +83,7 @@ impl Setting {
 }
 
 /// Returns a sentence for each value of `old` that `new` has removed or replaced.
-pub(super) fn losses(old: &Layer, new: &Layer, network: Option<&Network>) -> Vec<String> {
+pub(super) fn losses(old: &Options, new: &Options, network: Option<&Network>) -> Vec<String> {
     let mut sentences = Vec::new();
     for setting in SETTINGS {
         let (key, current) = (setting.name(), setting.valid_items(new));
@@ -108,7 +108,7 @@ pub(super) fn losses(old: &Layer, new: &Layer, network: Option<&Network>) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::file::parse;
+    use crate::file::parse;
 
     fn lost(old: &str, new: &str) -> Vec<String> {
         let network = Network::derive("office", "hunter2").unwrap();

@@ -441,7 +441,7 @@ impl Hours {
     /// Origin: the largest number that earlier releases accept.
     const MAX: Duration = Self::of(u16::MAX);
 
-    pub(super) const fn of(hours: u16) -> Duration {
+    const fn of(hours: u16) -> Duration {
         Self::HOUR.saturating_mul(hours as u32)
     }
 
@@ -502,7 +502,7 @@ fn deserialize<'a, T: Deserialize<'a>>(value: TomlValue<'a>) -> Result<T, Invali
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::file::parse;
+    use crate::file::parse;
 
     #[test]
     fn times_take_units_and_keep_the_unit_of_bare_numbers() {

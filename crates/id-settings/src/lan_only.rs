@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use id_discovery::daemon::data_dir;
+use id_discovery::{Relay, daemon::data_dir};
 use id_proto::{Network, PeerRef, iroh_base::PublicKey};
 
 use super::{Options, bootstrap_list};
-use crate::endpoint::Relay;
 
 /// The peers that a node can find only on its local network. `Display` names the remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +72,7 @@ mod tests {
     use id_discovery::DhtBootstrap;
 
     use super::*;
-    use crate::settings::{Given, Settings};
+    use crate::{Given, Settings};
 
     const ID: &str = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
 

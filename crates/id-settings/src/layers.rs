@@ -15,11 +15,9 @@ use super::{
     file::{Document, KeyLines},
     given::{Given, Saving},
     items::losses,
-    layer::Values,
-    options::Options,
     owner,
     saved::Saved,
-    table::{Layer, SETTINGS, Setting},
+    table::{Options, SETTINGS, Setting},
 };
 
 /// The origin of a value.
@@ -43,7 +41,6 @@ pub struct Layers {
     given: Given,
     /// The value of each option from the highest layer that sets it.
     pub options: Options,
-    pub(super) merged: Layer,
     /// The layers, the highest first.
     sources: Vec<Source>,
     /// The saved settings, if they apply. They include the flags that are about to be saved.
@@ -57,7 +54,7 @@ pub struct Layers {
 #[derive(Debug, Clone)]
 struct Source {
     place: Place,
-    layer: Layer,
+    layer: Options,
     lines: KeyLines,
 }
 
@@ -124,7 +121,6 @@ impl Layers {
         let layers = Self {
             given,
             options: Options::default(),
-            merged: Layer::default(),
             sources: typed.chain(file).collect(),
             saved: None,
             pending: Vec::new(),
@@ -134,8 +130,8 @@ impl Layers {
     }
 
     fn merge(self) -> Self {
-        let merged = self.sources.iter().fold(Layer::default(), |above, it| above.or(&it.layer));
-        Self { options: merged.options(), merged, ..self }
+        let options = self.sources.iter().fold(Options::default(), |above, it| above.or(&it.layer));
+        Self { options, ..self }
     }
 
     /// Ignores the topic of a configuration file that is a copy of saved settings. It names the
@@ -188,7 +184,6 @@ impl Layers {
     /// # Errors
     ///
     /// Fails if a saved value is invalid.
-    #[doc(hidden)]
     pub fn with_flags_saved(mut self, saved: &Saved) -> Result<Self> {
         self.given.saving = Saving::Done;
         self.with_saved(saved)
@@ -201,7 +196,6 @@ impl Layers {
     }
 
     /// Returns the variable or the file's key that overrides a saved setting in a start without flags.
-    #[doc(hidden)]
     pub fn overrider(&self, key: &str) -> Option<String> {
         let setting = Setting::named(key)?;
         Some(self.source_below_flags(setting)?.name_of(setting))
@@ -212,10 +206,10 @@ impl Layers {
         let mut sentences = Vec::new();
         for (at, source) in self.sources.iter().enumerate() {
             for setting in source.layer.settings() {
-                let lost = setting.lost(&source.layer, &self.merged);
+                let lost = setting.lost(&source.layer, &self.options);
                 // A switch that is off asks for nothing that its opposite would hide.
                 let is_off = (setting.to_json)(&source.layer) == false;
-                let is_hidden = !lost.is_empty() && (!is_off || (setting.is_set)(&self.merged));
+                let is_hidden = !lost.is_empty() && (!is_off || (setting.is_set)(&self.options));
                 let winner = self.sources[..at].iter().find(|it| it.layer.overrides(setting));
                 sentences.extend(winner.filter(|_| is_hidden).map(|winner| {
                     let (winner, loser) = (winner.name_of(setting), source.name_of(setting));
@@ -224,7 +218,7 @@ impl Layers {
             }
         }
         let tag = Setting::named(super::TAG).expect("it is in the table");
-        let replaced = self.merged.tag.iter().flat_map(|it| it.replaced());
+        let replaced = self.options.tag.iter().flat_map(|it| it.replaced());
         sentences.extend(replaced.map(|it| {
             format!("a later tag with the same key hides {}", tag.describe(&[it], Some(network)))
         }));
@@ -234,11 +228,10 @@ impl Layers {
 
     /// Returns a sentence for each value of `old` that these layers have removed or replaced.
     pub(super) fn losses_since(&self, old: &Self, network: &Network) -> Vec<String> {
-        losses(&old.merged, &self.merged, Some(network))
+        losses(&old.options, &self.options, Some(network))
     }
 
     /// Returns a digest of the values in the configuration file and the saved settings.
-    #[doc(hidden)]
     pub fn digest(&self) -> String {
         self.digest_of(
             &self.saved.as_ref().map(|it| it.document().layer.clone()).unwrap_or_default(),
@@ -246,17 +239,16 @@ impl Layers {
     }
 
     /// Like [`Self::digest`], but with these saved settings.
-    #[doc(hidden)]
     pub fn digest_with(&self, saved: &Saved) -> String {
         self.digest_of(&saved.document().layer)
     }
 
     /// Omits the secret, which a digest would let others guess, and the topic of a copy.
-    fn digest_of(&self, saved: &Layer) -> String {
+    fn digest_of(&self, saved: &Options) -> String {
         let file = self.sources.iter().find(|it| matches!(it.place, Place::File { .. }));
         let layers = file.map(|it| &it.layer).into_iter().chain([saved]);
         let values =
-            layers.map(|it| Layer { topic: None, topic_secret: None, ..it.clone() }.values());
+            layers.map(|it| Options { topic: None, topic_secret: None, ..it.clone() }.values());
         blake3::hash(values.collect::<serde_json::Value>().to_string().as_bytes()).to_string()
     }
 
@@ -281,13 +273,11 @@ impl Layers {
     }
 
     /// Returns the saved settings, if they apply.
-    #[doc(hidden)]
     pub fn saved(&self) -> Option<&Saved> {
         self.saved.as_ref()
     }
 
     /// Returns a sentence for each saved setting that has no effect.
-    #[doc(hidden)]
     pub fn ignored(&self) -> &[String] {
         &self.ignored
     }
@@ -295,11 +285,6 @@ impl Layers {
     /// Returns the flags and variables.
     pub fn given(&self) -> &Given {
         &self.given
-    }
-
-    /// Returns each option by key, taking the fields of [`Options`] from `options`.
-    pub fn values(&self, options: &Options) -> Values {
-        self.merged.with_options(options).values()
     }
 
     /// Returns the path of the configuration file, if any.
@@ -319,7 +304,6 @@ impl Layers {
     }
 
     /// Replaces each flag in `error` with the variable or the file's key that set the option.
-    #[doc(hidden)]
     pub fn blame(&self, error: &anyhow::Error) -> anyhow::Error {
         let text = format!("{error:#}");
         let (mut blamed, mut rest) = (String::new(), text.as_str());
@@ -352,7 +336,7 @@ impl Layers {
     /// Returns the layer whose value of `setting` is in force.
     fn source_of(&self, setting: &Setting) -> Option<&Source> {
         let source = self.sources.iter().find(|it| (setting.is_set)(&it.layer));
-        source.filter(|_| (setting.is_set)(&self.merged))
+        source.filter(|_| (setting.is_set)(&self.options))
     }
 }
 

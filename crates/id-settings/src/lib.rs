@@ -1,24 +1,23 @@
-//! Node settings, merged from flags, environment variables, the configuration file and the settings
-//! that are saved in the data directory.
-//!
-//! `id-node` runs with them, and `id-cli doctor` checks them.
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
 #![expect(
     missing_docs,
     reason = "an option's meaning is its help, and a setting's is its option's"
 )]
 
+mod access;
 mod args;
 mod change;
+pub mod duration;
 mod enrolment;
-pub(crate) mod file;
+mod file;
 mod given;
+mod http_address;
 mod items;
 mod kinds;
 mod lan_only;
-mod layer;
 mod layers;
-pub mod live;
-pub(crate) mod log;
+mod log;
 mod network;
 mod options;
 mod owner;
@@ -27,7 +26,9 @@ mod reapply;
 mod reference;
 mod resolved;
 mod saved;
+pub mod service;
 mod service_list;
+pub mod system_service;
 mod table;
 mod tags;
 mod validated;
@@ -43,68 +44,46 @@ use id_proto::{BootstrapList, PeerRef};
 use serde_json::Value;
 
 use self::table::Setting;
-#[doc(hidden)]
 pub use self::{
-    args::CLI_COMMANDS,
+    args::{Args, CLI_COMMANDS, Command, Config, Show, heed_no_empty_variable},
     change::{Change, Changed},
     enrolment::{Enrolment, Join, Start},
-    lan_only::LanOnly,
-    saved::Saved,
-};
-pub use self::{
-    args::{Args, Command, Config, Show, heed_no_empty_variable},
-    file::{ConfigFileError, KeyLines, MAX_CONFIG_LEN},
+    file::{ConfigFileError, MAX_CONFIG_LEN},
     given::Given,
-    layer::Values,
+    http_address::{HostNames, Listen},
+    lan_only::LanOnly,
     layers::{Layers, Origin},
     log::{LogFormat, LogLevel},
-    options::Options,
+    options::Values,
     resolved::Settings,
+    saved::Saved,
+    table::Options,
     tags::{named_like_settings, with_listener},
+};
+
+/// The programs' version and, if known, the source commit: `0.1.1+05d117e`.
+pub const VERSION: &str = match option_env!("ID_PROGRAM_VERSION") {
+    Some(version) => version,
+    None => id_discovery::daemon::VERSION,
 };
 
 /// The key of `--tag`.
 pub const TAG: &str = "tag";
-/// The key of `--remember-gone`.
-pub const REMEMBER_GONE: &str = "remember-gone";
 /// The key of `--accept-secret-file`.
 pub const ACCEPT_SECRET_FILE: &str = "accept-secret-file";
-/// The key of `--secret-operator`.
-pub const SECRET_OPERATOR: &str = "secret-operator";
-/// The key of `--failure-timeout`.
-pub const FAILURE_TIMEOUT: &str = "failure-timeout";
 /// The key of `--service`.
 pub const SERVICE: &str = "service";
 /// The key of `--service-user`.
 pub const SERVICE_USER: &str = "service-user";
 
 /// Returns whether a running node applies a change of this key.
-#[doc(hidden)]
 pub fn reloads(key: &str) -> bool {
     Setting::named(key).is_some_and(|it| it.traits.reloads)
 }
 
 /// Returns the other key that can override this one, such as `no-relay` for `relay`.
-#[doc(hidden)]
 pub fn opposite(key: &str) -> Option<&'static str> {
     Some(Setting::named(key)?.opposite()?.key)
-}
-
-/// Invalid or conflicting settings, or an unreadable file. Displays as one line without secrets.
-#[derive(Debug, thiserror::Error)]
-#[error("{0:#}")]
-pub struct SettingsError(anyhow::Error);
-
-impl Settings {
-    /// Resolves `options` on top of the current contents of the configuration file and of the
-    /// saved settings.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a setting is invalid or a file is unreadable.
-    pub fn of_options(config: Option<PathBuf>, options: Options) -> Result<Self, SettingsError> {
-        Self::new(&Given::of_options(config, options)).map_err(SettingsError)
-    }
 }
 
 fn parse_bootstrap(list: Option<&str>) -> Result<Vec<PeerRef>> {
@@ -156,21 +135,16 @@ fn needs_expansion(path: &Path) -> bool {
     })
 }
 
-/// Returns the options that the node running in `data_dir` has recorded there, if any. Topic and
-/// secret are stored separately and are not included.
+/// Returns the options that `id-cli doctor` takes, as the node running in `data_dir` has recorded
+/// them there. Topic and secret are stored separately and are not included.
 pub fn running(data_dir: &Path) -> Option<Options> {
     let recorded: Value = serde_json::from_str(&running_settings(data_dir)?).ok()?;
     let settings = recorded.get("settings")?.as_object()?;
-    let options = Options::default().values();
+    let value = |(key, it): (&String, &Value)| Some((key.clone(), it.get("value")?.clone()));
     let is_of_network = |key: &str| key == "topic" || key.starts_with("topic-secret");
-    let counts = |key: &str| options.contains_key(key) && !is_of_network(key);
-    let set = settings.iter().filter_map(|(key, setting)| {
-        let value = setting.get("value").filter(|value| !value.is_null() && counts(key))?;
-        Some((key.clone(), toml::Value::try_from(value).ok()?))
-    });
-    let table = toml::Value::Table(set.collect());
-    let file: Options = table.try_into().ok()?;
-    Some(Options { data_dir: Some(data_dir.to_owned()), ..file })
+    let options = Options::of_values(&settings.iter().filter_map(value).collect());
+    let options = options.only(|it| it.traits.is_diagnosed && !is_of_network(it.key));
+    Some(Options { data_dir: Some(data_dir.to_owned()), ..options })
 }
 
 /// Returns the `accept-secret-file` of the node running in `data_dir`.
@@ -179,7 +153,6 @@ pub fn running_accepted_secret(data_dir: &Path) -> Option<PathBuf> {
 }
 
 /// Returns a textual setting of the node running in `data_dir`.
-#[doc(hidden)]
 pub fn running_text(data_dir: &Path, key: &str) -> Option<String> {
     let recorded: Value = serde_json::from_str(&running_settings(data_dir)?).ok()?;
     Some(recorded.get("settings")?.get(key)?.get("value")?.as_str()?.to_owned())
@@ -195,7 +168,9 @@ mod running_tests {
         let recorded = r#"{"settings": {"bootstrap": {"value": "a"}, "tag": {"value": "role=db"},
             "remember-gone": {"value": 72}, "of-a-later-release": {"value": true}}}"#;
         std::fs::write(dir.path().join("settings.json"), recorded).unwrap();
-        assert_eq!(running(dir.path()).unwrap().bootstrap.as_deref(), Some("a"));
+        let options = running(dir.path()).unwrap();
+        assert_eq!(options.bootstrap.as_deref(), Some("a"));
+        assert!(options.tag.is_none(), "`id-cli doctor` does not take it");
     }
 }
 

@@ -17,7 +17,7 @@ use id_proto::{
 use super::{
     bootstrap_list,
     layers::{Layers, Origin},
-    options::Options,
+    table::Options,
 };
 
 pub(super) const CREDENTIALS_DIRECTORY: &str = "CREDENTIALS_DIRECTORY";

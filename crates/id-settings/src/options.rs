@@ -1,122 +1,162 @@
-//! The public view of the settings. [`Options`] is exhaustive, so it never gains a field.
+//! Operations on all settings of the table: their flags, and the merging of two layers.
 
-use std::{fmt, net::SocketAddr, path::PathBuf};
+use std::{ffi::OsString, fmt, path::Path};
 
-use clap::{ArgMatches, Command, FromArgMatches};
-use id_discovery::AnnounceAddrs;
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use clap::{Arg, ArgMatches, Command, FromArgMatches};
 use serde_json::Value;
 
 use super::{
-    log::{LogFormat, LogLevel},
-    table::{Layer, SETTINGS, Setting},
+    file,
+    table::{Options, SETTINGS, Setting},
 };
-use crate::{endpoint::Relay, http_address::Listen};
 
-/// The options that a flag, a variable or a key of the configuration file can set.
-///
-/// Each field is named like its flag, which `id-node --help` describes. Later settings have no field.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
-pub struct Options {
-    #[serde(serialize_with = "as_path")]
-    pub data_dir: Option<PathBuf>,
-    pub ephemeral: Option<bool>,
-    pub name: Option<String>,
-    pub topic: Option<String>,
-    #[serde(deserialize_with = "unquoted")]
-    pub topic_secret: Option<String>,
-    #[serde(serialize_with = "as_path")]
-    pub topic_secret_file: Option<PathBuf>,
-    #[serde(deserialize_with = "text_or_list")]
-    pub bootstrap: Option<String>,
-    #[serde(deserialize_with = "text_or_list")]
-    pub deny: Option<String>,
-    #[serde(serialize_with = "as_path")]
-    pub deny_file: Option<PathBuf>,
-    #[serde(deserialize_with = "text_or_list")]
-    pub allow: Option<String>,
-    #[serde(serialize_with = "as_path")]
-    pub allow_file: Option<PathBuf>,
-    #[serde(deserialize_with = "text_or_list")]
-    pub operator: Option<String>,
-    #[serde(deserialize_with = "text_or_list")]
-    pub allow_write: Option<String>,
-    pub no_blobs: Option<bool>,
-    pub no_gossip: Option<bool>,
-    pub no_dht: Option<bool>,
-    #[serde(deserialize_with = "text_or_list")]
-    pub dht_bootstrap: Option<String>,
-    pub no_mdns: Option<bool>,
-    #[serde(deserialize_with = "text_or_list")]
-    pub bootstrap_dns: Option<String>,
-    #[serde(with = "as_text")]
-    pub relay: Option<Relay>,
-    pub no_relay: Option<bool>,
-    pub bind: Option<SocketAddr>,
-    #[serde(with = "as_text")]
-    pub announce_addrs: Option<AnnounceAddrs>,
-    pub announce_interval: Option<u32>,
-    #[serde(with = "as_text")]
-    pub http: Option<Listen>,
-    #[serde(deserialize_with = "text_or_list")]
-    pub http_host: Option<String>,
-    #[serde(with = "as_text")]
-    pub log_format: Option<LogFormat>,
-    #[serde(with = "as_text")]
-    pub log_level: Option<LogLevel>,
-}
+/// Option values by key, with `null` for unset ones.
+pub type Values = serde_json::Map<String, Value>;
 
-macro_rules! adapt {
-    ($($field:ident)+) => {
-        impl Layer {
-            pub(super) fn options(&self) -> Options {
-                Options { $($field: self.$field.clone(),)+ }
+/// The least similarity of a key that is suggested for another. Origin: clap's, plus a margin that
+/// keeps unrelated short keys apart.
+const MIN_SIMILARITY: f64 = 0.75;
+
+impl Setting {
+    pub(super) fn named(key: &str) -> Option<&'static Self> {
+        SETTINGS.iter().find(|it| it.key == key || it.name() == key)
+    }
+
+    /// Returns the name that help and manual use.
+    pub(super) fn name(&self) -> &'static str {
+        self.traits.renamed.unwrap_or(self.key)
+    }
+
+    /// Returns the advice for a key that does not exist.
+    pub(super) fn suggest(key: &str) -> String {
+        let key = key.to_ascii_lowercase().replace('_', "-");
+        let scores = SETTINGS.iter().map(|it| (strsim::jaro(&key, it.name()), it.name()));
+        match scores.max_by(|a, b| a.0.total_cmp(&b.0)) {
+            Some((score, nearest)) if score >= MIN_SIMILARITY => {
+                format!("did you mean `{nearest}`?")
             }
-
-            /// Replaces the values that have a field in `options`, set or not.
-            pub(super) fn with_options(&self, options: &Options) -> Self {
-                Self { $($field: options.$field.clone(),)+ ..self.clone() }
-            }
+            _ => "keys are named like the flags in `id-node --help`".to_owned(),
         }
+    }
 
-        impl Setting {
-            /// Returns whether [`Options`] has a field for this setting.
-            pub(super) fn is_option(&self) -> bool {
-                [$(stringify!($field)),+].contains(&self.id)
-            }
+    /// Returns the variable. That of a former name counts only if no other is set.
+    pub(super) fn variable(&self) -> String {
+        let [(new, new_value), (old, old_value)] = self.variables();
+        if old_value.is_some() && new_value.is_none() { old } else { new }
+    }
+
+    /// Returns a warning if the variable of the former name has another value than the one in force.
+    pub(super) fn hidden_variable(&self) -> Option<String> {
+        let [(new, new_value), (old, old_value)] = self.variables();
+        let hidden = old_value.filter(|old| new_value.is_some_and(|new| new != *old))?;
+        Some(format!("{new} hides {} of {old}", hidden.display()))
+    }
+
+    /// Returns the variables of the current and the former name, with their values.
+    fn variables(&self) -> [(String, Option<OsString>); 2] {
+        [self.name(), self.key].map(|name| {
+            let variable = format!("ID_NODE_{}", name.to_uppercase().replace('-', "_"));
+            let value = std::env::var_os(&variable).filter(|it| !it.is_empty());
+            (variable, value)
+        })
+    }
+
+    /// Returns the flag, without its variable.
+    pub(super) fn flag(&self) -> Arg {
+        let arg =
+            Arg::new(self.id).long(self.name()).aliases(self.traits.renamed.map(|_| self.key));
+        (self.configure)(self.traits.value_name.into_iter().fold(arg, Arg::value_name))
+    }
+
+    /// Returns the flag with its variable and its help.
+    pub(super) fn arg(&self) -> Arg {
+        let mut lines: Vec<_> = self.help.iter().map(|line| line.trim().to_owned()).collect();
+        match (self.to_json)(&Options::defaults()) {
+            Value::Null => {}
+            Value::String(default) => lines[0] += &format!(" [default: {default}]"),
+            default => lines[0] += &format!(" [default: {default}]"),
         }
-    };
-}
+        let long_help = (lines.len() > 1).then(|| lines.join("\n\n"));
+        let arg = self.flag().env(self.variable()).help(lines.swap_remove(0));
+        let arg = long_help.into_iter().fold(arg, Arg::long_help);
+        self.traits.heading.into_iter().fold(arg, Arg::help_heading)
+    }
 
-adapt!(
-    data_dir ephemeral name topic topic_secret topic_secret_file bootstrap deny deny_file allow allow_file
-    operator allow_write no_blobs no_gossip no_dht dht_bootstrap no_mdns bootstrap_dns relay
-    no_relay bind announce_addrs announce_interval http http_host log_format log_level
-);
+    /// Returns the other one of a value and the switch that disables it.
+    pub(super) fn opposite(&self) -> Option<&'static Self> {
+        let value = || SETTINGS.iter().find(|it| it.traits.disabled_by == Some(self.key));
+        self.traits.disabled_by.and_then(Self::named).or_else(value)
+    }
+}
 
 impl Options {
-    /// Returns each option by key (the name of its flag), with `null` for unset ones.
-    pub fn values(&self) -> serde_json::Map<String, Value> {
-        match serde_json::to_value(self) {
-            Ok(Value::Object(values)) => values,
-            other => unreachable!("options are an object: {other:?}"),
+    pub(super) fn of(matches: &ArgMatches) -> Self {
+        let mut layer = Self::default();
+        SETTINGS.iter().for_each(|it| (it.read_matches)(&mut layer, matches));
+        layer
+    }
+
+    /// Reverses [`Self::values`]. Skips the keys and values that this release does not know.
+    pub(super) fn of_values(values: &Values) -> Self {
+        let read = |(key, value)| {
+            file::parse(&format!("{key} = {}", toml::Value::try_from(value).ok()?)).ok()
+        };
+        let mut layer = Self::default();
+        for one in values.iter().filter_map(read).map(|it| it.layer) {
+            one.settings().for_each(|it| (it.copy)(&mut layer, &one));
         }
+        layer
+    }
+
+    /// Returns the settings that this layer sets.
+    pub(super) fn settings(&self) -> impl Iterator<Item = &'static Setting> {
+        SETTINGS.iter().filter(|it| (it.is_set)(self))
+    }
+
+    /// Returns each option by key, with `null` for unset ones.
+    pub fn values(&self) -> Values {
+        SETTINGS.iter().map(|it| (it.key.to_owned(), (it.to_json)(self))).collect()
+    }
+
+    /// Returns the values of the settings that `keeps` selects.
+    pub(super) fn only(&self, keeps: impl Fn(&Setting) -> bool) -> Self {
+        let mut layer = Self::default();
+        SETTINGS.iter().filter(|it| keeps(it)).for_each(|it| (it.copy)(&mut layer, self));
+        layer
+    }
+
+    /// Makes relative paths start at `base`, and absolute.
+    pub(super) fn anchored(mut self, base: &Path) -> Self {
+        SETTINGS.iter().for_each(|it| (it.anchor)(&mut self, base));
+        self
     }
 
     /// Merges two layers; `self` takes precedence.
-    pub fn or(self, other: Self) -> Self {
-        self.layer().or(&other.layer()).options()
+    pub(super) fn or(&self, below: &Self) -> Self {
+        let mut merged = self.clone();
+        let inherited = below.settings().filter(|it| !self.overrides(it));
+        inherited.for_each(|it| (it.copy)(&mut merged, below));
+        merged
     }
 
-    pub(super) fn layer(&self) -> Layer {
-        Layer::default().with_options(self)
+    /// Returns whether this layer hides a lower layer's `setting`.
+    ///
+    /// A value hides the switch that disables it, and a switch that is on hides the value. A switch
+    /// that is off hides only a lower switch. A secret and its file hide each other.
+    pub(super) fn overrides(&self, setting: &Setting) -> bool {
+        let is_on = |it: &Setting| (it.is_set)(self) && (it.to_json)(self) != false;
+        let has_secret = self.topic_secret.is_some() || self.topic_secret_file.is_some();
+        (setting.is_set)(self)
+            || setting.opposite().is_some_and(is_on)
+            || (has_secret && setting.key.starts_with("topic-secret"))
     }
 }
 
+/// The flags that `id-cli doctor` takes. [`Args::command_line`](super::Args::command_line) adds the
+/// others.
 impl clap::Args for Options {
     fn augment_args(command: Command) -> Command {
-        command.args(SETTINGS.iter().filter(|it| it.is_option()).map(Setting::arg))
+        command.args(SETTINGS.iter().filter(|it| it.traits.is_diagnosed).map(Setting::arg))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -126,76 +166,27 @@ impl clap::Args for Options {
 
 impl FromArgMatches for Options {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Layer::of(matches).options())
+        Ok(Self::of(matches).only(|it| it.traits.is_diagnosed))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        let (mut layer, new) = (self.layer(), Layer::of(matches));
-        new.settings().for_each(|it| (it.copy)(&mut layer, &new));
-        *self = layer.options();
+        let new = Self::from_arg_matches(matches)?;
+        new.settings().for_each(|it| (it.copy)(self, &new));
         Ok(())
     }
 }
 
-/// Omits secrets.
+/// Shows only the keys, because a value may be a secret.
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options")
-            .field("name", &self.name)
-            .field("topic", &self.topic)
-            .finish_non_exhaustive()
+        f.debug_set().entries(self.settings().map(|it| it.key)).finish()
     }
-}
-
-/// Serializes a path, lossily if it is not UTF-8.
-fn as_path<S: Serializer>(path: &Option<PathBuf>, to: S) -> Result<S::Ok, S::Error> {
-    as_text::serialize(&path.as_ref().map(|path| path.display()), to)
-}
-
-/// Serde adapter that gives a value the same syntax in a file as in a flag.
-mod as_text {
-    use std::{fmt::Display, str::FromStr};
-
-    use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
-
-    pub(super) fn serialize<T: Display, S: Serializer>(
-        value: &Option<T>,
-        to: S,
-    ) -> Result<S::Ok, S::Error> {
-        value.as_ref().map(T::to_string).serialize(to)
-    }
-
-    pub(super) fn deserialize<'de, D, T>(from: D) -> Result<Option<T>, D::Error>
-    where
-        D: Deserializer<'de>,
-        T: FromStr<Err: Display>,
-    {
-        String::deserialize(from)?.parse().map(Some).map_err(D::Error::custom)
-    }
-}
-
-/// Deserializes a secret. serde's own errors would quote the value.
-fn unquoted<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    let text = String::deserialize(from);
-    text.map(Some).map_err(|_| D::Error::custom("expected a string"))
-}
-
-/// Deserializes a comma-separated string or an array of strings.
-fn text_or_list<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum TextOrList {
-        Text(String),
-        List(Vec<String>),
-    }
-    Ok(Some(match TextOrList::deserialize(from)? {
-        TextOrList::Text(text) => text,
-        TextOrList::List(list) => list.join(","),
-    }))
 }
 
 #[cfg(test)]
 mod tests {
+    use id_discovery::Relay;
+
     use super::*;
 
     #[test]
@@ -212,10 +203,24 @@ mod tests {
             (dht(Some("b:2"), None), dht(Some("a:1"), Some(true)), dht(Some("b:2"), None)),
             (dht(None, None), dht(Some("a:1"), None), dht(Some("a:1"), None)),
         ] {
-            assert_eq!(above.or(below).values(), expected.values());
+            assert_eq!(above.or(&below).values(), expected.values());
         }
         let relay = |relay, no_relay| Options { relay, no_relay, ..Options::default() };
-        let own = relay(None, Some(false)).or(relay(Some(Relay::Disabled), None));
+        let own = relay(None, Some(false)).or(&relay(Some(Relay::Disabled), None));
         assert_eq!((own.relay, own.no_relay), (Some(Relay::Disabled), Some(false)));
+    }
+
+    #[test]
+    fn misspelt_key_gets_the_nearest() {
+        for (typed, meant) in [
+            ("tags", "tag"),
+            ("services", "service"),
+            ("no_mdns", "no-mdns"),
+            ("nmae", "name"),
+            ("Advertize", "advertise"),
+        ] {
+            assert_eq!(Setting::suggest(typed), format!("did you mean `{meant}`?"));
+        }
+        assert!(Setting::suggest("colour").contains("--help"));
     }
 }

@@ -7,16 +7,16 @@ use anyhow::{Context, Result};
 
 use super::{
     items::Shape,
-    table::{Layer, SETTINGS, Setting},
+    table::{Options, SETTINGS, Setting},
 };
 
 /// Returns `saved` with the changes that lead from `previous` to `flags`.
-pub(super) fn merge(previous: &Layer, flags: &Layer, saved: &Layer) -> Result<Layer> {
-    let (mut changed, mut kept) = (Layer::default(), saved.clone());
+pub(super) fn merge(previous: &Options, flags: &Options, saved: &Options) -> Result<Options> {
+    let (mut changed, mut kept) = (Options::default(), saved.clone());
     for setting in SETTINGS.iter().filter(|it| !it.is_same(previous, flags)) {
         let value = merge_setting(setting, previous, flags, saved);
         (setting.copy)(&mut changed, &value.with_context(|| format!("--{}", setting.name()))?);
-        (setting.copy)(&mut kept, &Layer::default());
+        (setting.copy)(&mut kept, &Options::default());
     }
     Ok(changed.or(&kept))
 }
@@ -24,10 +24,10 @@ pub(super) fn merge(previous: &Layer, flags: &Layer, saved: &Layer) -> Result<La
 /// Returns a layer with the new value of a setting whose flag has changed.
 fn merge_setting(
     setting: &Setting,
-    previous: &Layer,
-    flags: &Layer,
-    saved: &Layer,
-) -> Result<Layer> {
+    previous: &Options,
+    flags: &Options,
+    saved: &Options,
+) -> Result<Options> {
     let wanted = (setting.items)(flags)?;
     let clears_list = (setting.is_set)(flags) && wanted.is_empty();
     if setting.shape == Shape::Single || clears_list {
@@ -47,7 +47,7 @@ fn merge_setting(
     if items == wanted || would_open {
         return Ok(flags.clone());
     }
-    let mut layer = Layer::default();
+    let mut layer = Options::default();
     (setting.set_items)(&mut layer, &items);
     Ok(layer)
 }
@@ -55,7 +55,7 @@ fn merge_setting(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::file::parse;
+    use crate::file::parse;
 
     #[test]
     fn only_changed_flags_are_applied() {

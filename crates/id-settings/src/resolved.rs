@@ -8,35 +8,32 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use id_discovery::{
-    AccessList, AnnounceAddrs, DataDirError, DhtBootstrap, MembershipConfig, SecretSettings,
+    AccessList, DataDirError, DhtBootstrap, NodeConfig, Relay, SecretSettings,
     daemon::{
-        HostConfig,
+        check_name,
         data_dir::{last_network, pending_enrolment},
         parse_dns_names,
     },
 };
-use id_proto::{DEFAULT_TOPIC, Network, PeerRef, Tags, limits::INTERVAL_SECS};
+use id_proto::{
+    DEFAULT_TOPIC, HostPort, Network, PeerRef, Seed, Tags, iroh_base::EndpointAddr,
+    limits::INTERVAL_SECS,
+};
 
 use super::{
-    bootstrap_list, check_admitted,
+    access, bootstrap_list, check_admitted, check_paths,
     given::Given,
-    layer::Values,
+    http_address::{HostNames, Listen},
     layers::{Layers, Origin},
-    live::Live,
-    log::LogFormat,
+    log::{LogFormat, LogLevel},
     network::{
         CREDENTIALS_DIRECTORY, accepted, check_public_on_purpose, check_tickets, credential,
         invites, network,
     },
-    options::Options,
+    options::Values,
     parse_bootstrap,
     saved::Saved,
-    table::Layer,
-};
-use crate::{
-    endpoint::Relay,
-    http_address::{HostNames, Listen},
-    settings,
+    table::{Options, SETTINGS},
 };
 
 /// The effective, validated settings.
@@ -45,6 +42,10 @@ pub struct Settings {
     /// `None` for an ephemeral node.
     pub data_dir: Option<PathBuf>,
     pub network: Network,
+    pub name: Option<String>,
+    pub bootstrap: Vec<EndpointAddr>,
+    /// The bootstrap peers that are named by their host.
+    pub seeds: Vec<Seed>,
     pub gossip: bool,
     pub dht: Option<DhtBootstrap>,
     pub blobs: bool,
@@ -52,14 +53,15 @@ pub struct Settings {
     pub bootstrap_dns: Vec<String>,
     pub relay: Relay,
     pub bind: Option<SocketAddr>,
-    pub announce_addrs: AnnounceAddrs,
+    pub advertise: Vec<HostPort>,
     pub announce_interval: Duration,
+    pub failure_timeout: Duration,
     /// The HTTP address. If `None`, the node listens on loopback, on the port of the previous run.
     pub http: Option<Listen>,
     pub http_host: HostNames,
     pub log_format: LogFormat,
-    /// The settings that a reload can change.
-    pub live: Live,
+    pub log_level: LogLevel,
+    pub access: AccessList,
     /// The layers that these settings were resolved from.
     pub layers: Layers,
 }
@@ -97,7 +99,6 @@ impl Settings {
     /// # Errors
     ///
     /// Fails if a setting is invalid, or names a topic or secret.
-    #[doc(hidden)]
     pub fn before_enrolment(given: &Given, topic: Option<&str>) -> Result<Self> {
         let layers = given.with_file()?;
         let options = &layers.options;
@@ -106,7 +107,7 @@ impl Settings {
             options.topic.is_none() && !has_secret && !has_credential(),
             "`init` and `join` choose the topic and the secret: remove them from the settings"
         );
-        settings::check_paths(options)?;
+        check_paths(options)?;
         Self::of_with_error_origin(layers.with_saved_for(topic)?, placeholder_private_network()?)
     }
 
@@ -115,7 +116,6 @@ impl Settings {
     /// # Errors
     ///
     /// Fails if the node could not start with them, or if a higher layer hides an invalid value.
-    #[doc(hidden)]
     pub fn with_saved(given: &Given, saved: &Saved) -> Result<Self> {
         let (layers, dir) = (read_layers(given)?, saved.data_dir());
         // If the settings select no network, fall back to the last one. The missing secret may be a
@@ -141,7 +141,6 @@ impl Settings {
     }
 
     /// Returns the data directory, even if other settings are invalid.
-    #[doc(hidden)]
     pub fn data_dir_of(given: &Given) -> Option<PathBuf> {
         match given.with_file() {
             Ok(layers) => layers.data_dir().ok()?,
@@ -155,7 +154,6 @@ impl Settings {
     ///
     /// Fails if the node has no network yet, and its configuration file sets something but no
     /// network, or its list of bootstrap peers is empty.
-    #[doc(hidden)]
     pub fn check_public_on_purpose(&self) -> Result<()> {
         check_public_on_purpose(&self.layers, &self.network, self.data_dir.as_deref())
     }
@@ -169,7 +167,7 @@ impl Settings {
 
     fn check_bootstrap(&self) -> Result<()> {
         let bootstrap = bootstrap_list(self.layers.options.bootstrap.as_deref())?;
-        check_admitted(&bootstrap, &self.live.access).map_err(|error| self.layers.blame(&error))
+        check_admitted(&bootstrap, &self.access).map_err(|error| self.layers.blame(&error))
     }
 
     /// Returns the network that a restart would join. It differs if the secret file has changed.
@@ -197,7 +195,7 @@ impl Settings {
             accepted: accepted.map_err(|error| self.layers.blame(&error))?.into_iter().collect(),
             operators: self.layers.secret_operators().map_err(|error| self.layers.blame(&error))?,
             inviters: inviters.map(|peer| peer.id).collect(),
-            rekey_notice: (!self.layers.merged.keep_secret())
+            rekey_notice: (!self.layers.options.keep_secret())
                 .then_some(SecretSettings::REKEY_NOTICE),
             network,
         })
@@ -211,47 +209,58 @@ impl Settings {
     fn of(layers: Layers, network: Network) -> Result<Self> {
         let options = &layers.options;
         layers.services(&network)?;
-        layers.advertise()?;
+        let advertise = layers.advertise()?;
         ensure!(
             layers.listen_port().and(options.bind).is_none(),
             "--listen-port cannot be used with --bind"
         );
         layers.relay_rate(&network)?;
-        layers.failure_timeout()?;
+        let failure_timeout = layers.failure_timeout()?;
         let data_dir = layers.data_dir()?;
         // A private network contacts no third party by default.
-        let uses_third_parties = !network.is_private() || layers.merged.internet();
+        let uses_third_parties = !network.is_private() || layers.options.internet();
         let dht = dht(options.no_dht, options.dht_bootstrap.as_deref(), uses_third_parties)?;
         ensure!(
             dht.is_some() || layers.dht_server().is_none(),
             "--dht-server requires a DHT: set --dht-bootstrap, or --no-dht=false for the public one"
         );
+        let bootstrap_dns = bootstrap_dns(options.bootstrap_dns.as_deref())?;
+        let relay = relay(options.relay.clone(), options.no_relay, uses_third_parties)?;
+        let announce_interval = announce_interval(options.announce_interval())?;
+        let http_host = http_host(options.http_host.as_deref())?;
+        let bootstrap = bootstrap_list(options.bootstrap.as_deref())?;
         Ok(Self {
-            data_dir,
+            access: access::read(options, &|key, file| layers.open(key, file))?,
+            name: name(options.name.clone(), &network)?,
+            bootstrap: bootstrap.peers.iter().flat_map(PeerRef::addrs).cloned().collect(),
+            seeds: bootstrap.seeds,
             gossip: !options.no_gossip.unwrap_or(false),
             blobs: cfg!(feature = "blobs") && !options.no_blobs.unwrap_or(false),
-            dht,
             mdns: mdns(options.no_mdns, options.bind),
-            bootstrap_dns: bootstrap_dns(options.bootstrap_dns.as_deref())?,
-            relay: relay(options.relay.clone(), options.no_relay, uses_third_parties)?,
             bind: options.bind,
-            announce_addrs: layers.merged.announce_addrs(),
-            announce_interval: announce_interval(layers.merged.announce_interval())?,
             http: options.http,
-            http_host: http_host(options.http_host.as_deref())?,
-            log_format: layers.merged.log_format(),
-            live: Live::read(options, &network, &|key, file| layers.open(key, file))?,
+            log_format: options.log_format(),
+            log_level: options.log_level(),
+            data_dir,
+            dht,
+            bootstrap_dns,
+            relay,
+            advertise,
+            announce_interval,
+            failure_timeout,
+            http_host,
             network,
             layers,
         })
     }
 
-    /// Returns these settings as options, with defaults filled in. The result includes secrets.
+    /// Returns the options, with the defaults that depend on other settings filled in. The result
+    /// includes secrets.
     pub fn in_force(&self) -> Options {
         Options {
             data_dir: self.data_dir.clone(),
             ephemeral: Some(self.data_dir.is_none()),
-            name: self.live.name.clone(),
+            name: self.name.clone(),
             topic: Some(self.network.topic().to_owned()),
             no_blobs: Some(!self.blobs),
             no_gossip: Some(!self.gossip),
@@ -259,30 +268,23 @@ impl Settings {
             no_mdns: Some(!self.mdns),
             relay: Some(self.relay.clone()),
             no_relay: Some(self.relay == Relay::Disabled && !self.uses_hubs()),
-            announce_addrs: Some(self.announce_addrs),
-            announce_interval: u32::try_from(self.announce_interval.as_secs()).ok(),
-            log_format: Some(self.log_format),
-            log_level: Some(self.live.log_level),
             ..self.layers.options.clone()
         }
     }
 
     /// Returns all settings by key, with defaults filled in. If `base` is given, paths are absolute
     /// and start there. The result includes the secret.
-    #[doc(hidden)]
     pub fn values(&self, base: Option<&Path>) -> Values {
-        let layer = self.layers.merged.with_options(&self.in_force()).or(&Layer::defaults());
-        base.into_iter().fold(layer, Layer::anchored).values()
+        let layer = self.in_force().or(&Options::defaults());
+        base.into_iter().fold(layer, Options::anchored).values()
     }
 
     /// Returns a warning for each value that is set, but has no effect because of another value.
-    #[doc(hidden)]
     pub fn hidden(&self) -> Vec<String> {
         self.layers.hidden(&self.network)
     }
 
     /// Returns a sentence for each value of `old` that these settings have removed or replaced.
-    #[doc(hidden)]
     pub fn losses_since(&self, old: &Self) -> Vec<String> {
         self.layers.losses_since(&old.layers, &self.network)
     }
@@ -293,8 +295,7 @@ impl Settings {
     }
 
     /// Returns the services, with the configured tags.
-    #[doc(hidden)]
-    pub fn services(&self) -> crate::services::Config {
+    pub fn services(&self) -> crate::service::Config {
         self.layers.services(&self.network).expect("validated on construction")
     }
 
@@ -308,32 +309,13 @@ impl Settings {
     }
 
     /// Returns the megabits per second that are relayed for each sender, if the node is a hub.
-    #[doc(hidden)]
     pub fn relay_rate(&self) -> Option<std::num::NonZeroU32> {
         self.layers.relay_rate(&self.network).expect("validated on construction")
     }
 
-    /// Returns the failure timeout.
-    #[doc(hidden)]
-    pub fn failure_timeout(&self) -> Duration {
-        self.layers.failure_timeout().expect("validated on construction")
-    }
-
-    /// Returns the settings that contain host names.
-    #[doc(hidden)]
-    pub fn hosts(&self) -> HostConfig {
-        let bootstrap = bootstrap_list(self.layers.options.bootstrap.as_deref());
-        HostConfig {
-            advertise: self.layers.advertise().expect("validated on construction"),
-            seeds: bootstrap.expect("validated on construction").seeds,
-            default_port: self
-                .bind
-                .map(|addr| addr.port())
-                .filter(|port| *port != 0)
-                .or(self.layers.listen_port()),
-            uses_system_dns: true,
-            relay: None,
-        }
+    /// Returns the UDP port, unless the node takes a free one.
+    pub(super) fn fixed_port(&self) -> Option<u16> {
+        self.bind.map(|addr| addr.port()).filter(|port| *port != 0).or(self.layers.listen_port())
     }
 
     /// Returns the origin of an option's effective value.
@@ -385,13 +367,20 @@ impl Settings {
         }
     }
 
-    /// Returns the membership configuration with the given access lists.
-    pub fn membership(&self, access: AccessList) -> MembershipConfig {
-        MembershipConfig {
-            announce_interval: self.announce_interval,
-            access,
-            agent: format!("id-node/{}", crate::VERSION),
-            ..MembershipConfig::new(&self.network)
+    /// Returns the library's configuration. The caller adds the data directory, the blob store, the
+    /// [access lists](Self::access_with_keys) and the tags, which include those of the services.
+    pub fn node_config(&self) -> NodeConfig {
+        let mut config =
+            NodeConfig { uses_system_dns: true, ..NodeConfig::new(self.network.clone()) };
+        config.membership.agent = format!("id-node/{}", crate::VERSION);
+        self.configure(&mut config, |_| true);
+        config
+    }
+
+    /// Writes the settings whose keys `selects` accepts into `config`.
+    pub fn configure(&self, config: &mut NodeConfig, selects: impl Fn(&str) -> bool) {
+        for set in SETTINGS.iter().filter(|it| selects(it.key)).filter_map(|it| it.traits.sets) {
+            set(self, config);
         }
     }
 }
@@ -421,7 +410,7 @@ fn read_layers(given: &Given) -> Result<Layers> {
 /// Returns the network that the layers select. Saved settings have no part in that.
 fn select_network(layers: &Layers) -> Result<Network> {
     let options = &layers.options;
-    settings::check_paths(options)?;
+    check_paths(options)?;
     let bootstrap = parse_bootstrap(options.bootstrap.as_deref())?;
     network(options, layers.accept_secret_file(), &bootstrap, layers.data_dir()?.as_deref())
 }
@@ -430,6 +419,22 @@ fn select_network(layers: &Layers) -> Result<Network> {
 /// apply, and no other node is in it.
 fn placeholder_private_network() -> Result<Network> {
     Ok(Network::derive("none yet", &format!("{:032x}", rand::random::<u128>()))?)
+}
+
+/// Returns the name to announce; an empty one means none. The default is the host name, but only on
+/// a private network, so that strangers don't learn it.
+fn name(name: Option<String>, network: &Network) -> Result<Option<String>> {
+    let Some(name) = name else { return Ok(machine_name().filter(|_| network.is_private())) };
+    if name.is_empty() {
+        return Ok(None);
+    }
+    check_name(&name).map_err(|why| anyhow::anyhow!("--name: {why}"))?;
+    Ok(Some(name))
+}
+
+fn machine_name() -> Option<String> {
+    let name = gethostname::gethostname().into_string().ok()?;
+    Some(name).filter(|name| check_name(name).is_ok() && name != "localhost")
 }
 
 fn announce_interval(secs: u32) -> Result<Duration> {
@@ -494,4 +499,42 @@ fn relay(relay: Option<Relay>, no_relay: Option<bool>, uses_third_parties: bool)
         None if no_relay || !uses_third_parties => Relay::Disabled,
         None => Relay::Default,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(flags: &str) -> Settings {
+        let line = format!("id-node --ephemeral --topic lab --topic-secret s {flags}");
+        Settings::new(&Given::of(line.split_whitespace().map(Into::into))).unwrap()
+    }
+
+    #[test]
+    fn defaults_are_those_of_the_library() {
+        let ours = settings("").node_config();
+        let library = NodeConfig::new(ours.network.clone());
+        let defaults = |it: &NodeConfig| {
+            (
+                it.remember_gone,
+                it.failure_timeout,
+                it.membership.announce_interval,
+                it.announce_addrs,
+            )
+        };
+        assert_eq!(defaults(&ours), defaults(&library));
+    }
+
+    #[test]
+    fn only_selected_settings_are_written() {
+        let new = settings("--name oak --remember-gone 1 --listen-port 7 --bootstrap a.example");
+        let mut config = settings("--name ash").node_config();
+        new.configure(&mut config, |key| key == "remember-gone");
+        assert_eq!(config.remember_gone, Duration::from_secs(3600));
+        assert_eq!((config.name.as_deref(), config.default_port), (Some("ash"), None));
+
+        let config = new.node_config();
+        assert_eq!((config.name.as_deref(), config.default_port), (Some("oak"), Some(7)));
+        assert_eq!(config.seeds, ["a.example".parse().unwrap()]);
+    }
 }

@@ -13,7 +13,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use id_discovery::daemon::data_dir::{SavedSettingsFile, last_network};
+use id_discovery::{
+    Relay,
+    daemon::data_dir::{SavedSettingsFile, last_network},
+};
 use id_proto::Network;
 use serde_json::Value;
 
@@ -22,9 +25,8 @@ use super::{
     given::Given,
     items::losses,
     reapply,
-    table::{Layer, SETTINGS, SavedBy, Setting},
+    table::{Options, SETTINGS, SavedBy, Setting},
 };
-use crate::endpoint::Relay;
 
 const HEADER: &str = "\
 # Saved by `id-node init`, `join` and `config set`, which rewrite this file.
@@ -46,7 +48,7 @@ pub struct Saved {
     topic: Option<String>,
     document: Document,
     /// The flags of the last `init` or `join`.
-    flags: Layer,
+    flags: Options,
 }
 
 impl Saved {
@@ -68,7 +70,7 @@ impl Saved {
             text: None,
             topic: None,
             document,
-            flags: Layer::default(),
+            flags: Options::default(),
         }
     }
 
@@ -204,7 +206,7 @@ impl Saved {
     /// Fails if the file would be too long.
     pub fn with_serve_relay(&self) -> Result<Self> {
         self.with_layer(
-            &self.document.layer.or(&Layer { serve_relay: Some(true), ..Layer::default() }),
+            &self.document.layer.or(&Options { serve_relay: Some(true), ..Options::default() }),
         )
     }
 
@@ -214,7 +216,9 @@ impl Saved {
     ///
     /// Fails if the file would be too long.
     pub fn with_relay(&self, relay: Relay) -> Result<Self> {
-        self.with_layer(&self.document.layer.or(&Layer { relay: Some(relay), ..Layer::default() }))
+        self.with_layer(
+            &self.document.layer.or(&Options { relay: Some(relay), ..Options::default() }),
+        )
     }
 
     pub(super) fn without_unknown(&self, key: &str) -> Result<Self> {
@@ -224,7 +228,7 @@ impl Saved {
     }
 
     /// Returns the file that has `layer`, besides the topic, the unknown keys and the recorded flags.
-    pub(super) fn with_layer(&self, layer: &Layer) -> Result<Self> {
+    pub(super) fn with_layer(&self, layer: &Options) -> Result<Self> {
         let mut lines = format_layer(layer)?;
         let mut unknown: toml::Table = self.text().unwrap_or_default().parse()?;
         unknown.retain(|key, _| self.document.unknown.iter().any(|it| it == key));
@@ -264,7 +268,7 @@ impl Saved {
     }
 }
 
-fn format_layer(layer: &Layer) -> Result<String> {
+fn format_layer(layer: &Options) -> Result<String> {
     let mut lines = String::new();
     for setting in SETTINGS {
         let value = (setting.to_saved)(layer).context(setting.key)?;
@@ -276,7 +280,7 @@ fn format_layer(layer: &Layer) -> Result<String> {
 }
 
 /// Reads the recorded flags. The other lines are left empty, so that an error has the right number.
-fn parse_flags(text: &str) -> Result<Layer> {
+fn parse_flags(text: &str) -> Result<Options> {
     let all = || text.lines().map(str::trim);
     let start = all().position(|line| line == FLAGS_HEADER.trim()).unwrap_or(usize::MAX);
     let flag = |(n, line): (usize, _)| str::strip_prefix(line, FLAG_PREFIX).filter(|_| n > start);

@@ -123,7 +123,6 @@ impl Kind for TagList {
 ///
 /// Fails if the port does not fit. The IP address is only a hint, and is omitted if it does not,
 /// or if the tags fit into an announcement only without it.
-#[doc(hidden)]
 pub fn with_listener(tags: &Tags, addr: SocketAddr) -> Result<Tags, TagError> {
     if tags.get(PORT_TAG).is_some() {
         return Ok(tags.clone());
@@ -165,7 +164,7 @@ fn is_setting(key: &str, setting: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::file;
+    use crate::file;
 
     fn tags_in(toml: &str) -> TagList {
         file::parse(toml).unwrap().layer.tag.unwrap()

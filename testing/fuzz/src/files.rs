@@ -1,11 +1,9 @@
 //! The files of a node. Nobody but its owner writes them; but disks fail, and people edit.
 
 use id_discovery::daemon::{check_name, data_dir::RuntimeFile, parse_dns_names, parse_ids};
-use id_node::{
-    settings::{ConfigFileError, MAX_CONFIG_LEN, Options},
-    untrusted,
-};
+use id_node::untrusted;
 use id_proto::{BootstrapList, Network, UnverifiedAnnouncement};
+use id_settings::{ConfigFileError, MAX_CONFIG_LEN, Options};
 
 use crate::{
     Outcome::{self, Refused, Understood},
@@ -83,11 +81,13 @@ pub(crate) fn config(bytes: &[u8]) -> Outcome {
         }
     };
     assert!(text.len() <= MAX_CONFIG_LEN);
-    // Exactly the written options are set. `Options` has no field for the later settings.
+    // Exactly the written options are set. An empty list of tags or services shows as unset.
     let table: toml::Table = text.parse().expect("what has been read is TOML");
     for (key, value) in config.values() {
         let is_renamed = key == "operator" && table.contains_key("admin");
-        assert_eq!(!value.is_null(), table.contains_key(&key) || is_renamed, "{key} in {text}");
+        let is_written = table.contains_key(&key) || is_renamed;
+        let may_be_empty = is_written && ["tag", "service"].contains(&key.as_str());
+        assert!(may_be_empty || value.is_null() != is_written, "{key} in {text}");
     }
     check_values(&config);
     Outcome::understood_if(!table.is_empty())

@@ -25,14 +25,15 @@ use id_client::{
     },
     iroh::Endpoint,
 };
-use id_discovery::daemon::{
-    checkup,
-    data_dir::{RuntimeFile, cli_key, pending_enrolment, read_key},
+use id_discovery::{
+    Relay,
+    daemon::{
+        checkup,
+        data_dir::{RuntimeFile, cli_key, pending_enrolment, read_key},
+        endpoint::{self, EndpointOptions},
+    },
 };
-use id_node::{
-    endpoint::{self, EndpointOptions, Relay},
-    settings::{Given, Options, Settings, running},
-};
+use id_settings::{Given, Options, Settings, running};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -90,8 +91,7 @@ pub(super) fn find_local(args: &DoctorArgs, ctx: &CommandContext) -> Result<()> 
 }
 
 pub(crate) async fn run(args: DoctorArgs, local: &LocalNode) -> Result<Exit> {
-    let given =
-        Given::of_options(args.config.clone(), options(&args, local)?).with_internet(args.internet);
+    let given = Given::of_options(args.config.clone(), options(&args, local)?);
     let (mut settings, is_enrolled) = resolve(&given)?;
     // Send the node's relay token only if the relays being tested are those that the node uses.
     let has_same_relays =
@@ -142,7 +142,7 @@ fn has_settings(args: &DoctorArgs) -> bool {
 /// Returns the given settings, else those of the running or crashed node.
 fn options(args: &DoctorArgs, local: &LocalNode) -> Result<Options> {
     if has_settings(args) {
-        return Ok(args.node.clone());
+        return Ok(Options { internet: args.internet.then_some(true), ..args.node.clone() });
     }
     let has_noted = |dir: &&Path| RuntimeFile::read(dir).is_ok_and(|runtime| runtime.is_some());
     let Some(dir) = local.data_dir().filter(has_noted) else {

@@ -4,6 +4,7 @@ use std::{path::PathBuf, time::UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use id_discovery::daemon::{data_dir::is_used, enrolment::Stored};
+use id_settings::{Change, Changed, Given, Saved, Settings, reloads};
 
 use super::{
     logging::note,
@@ -12,7 +13,6 @@ use super::{
     saved::{Update, in_last_network},
     target,
 };
-use crate::settings::{Change, Changed, Given, Saved, Settings, reloads};
 
 /// A validated change.
 pub(crate) struct Plan<'a> {
@@ -92,7 +92,8 @@ impl<'a> Plan<'a> {
     /// Checks the allow lists of the services against the node's roster, if it has one.
     fn allow_warnings(&self, settings: &Settings) -> Option<Vec<String>> {
         let roster = Stored::read(&self.dir).ok().filter(Stored::is_home)?.roster?;
-        Some(settings.services().allow_warnings(&roster, UNIX_EPOCH.elapsed().ok()?.as_secs()))
+        let now = UNIX_EPOCH.elapsed().ok()?.as_secs();
+        Some(crate::services::allow_warnings(&settings.services().specs, &roster, now))
     }
 
     /// Returns the changed keys that have no effect, because a layer of higher precedence (flag,
@@ -110,7 +111,7 @@ impl<'a> Plan<'a> {
                     let overrider = layers.overrider(key);
                     overrider.inspect(|by| note(&format!("{key}: overridden by {by}"))).is_some()
                 });
-                layers.values(&layers.options)
+                layers.options.values()
             }
         };
         keys.retain(|key| !changed.is_in_force(key, &values));

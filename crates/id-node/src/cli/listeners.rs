@@ -3,17 +3,16 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::{Context, Error, Result};
-use id_discovery::DataDir;
+use id_discovery::{
+    DataDir, Hubs,
+    daemon::endpoint::{self, EndpointOptions},
+};
 use id_proto::{Tags, hub};
+use id_settings::{Listen, Settings, service::check_room, with_listener};
 use tokio::net::TcpListener;
 use tracing::warn;
 
-use crate::{
-    endpoint::{self, EndpointOptions, Hubs},
-    http::Listen,
-    relay, services,
-    settings::{Settings, with_listener},
-};
+use crate::{relay, services};
 
 /// Returns the addresses at which local processes reach these bound sockets.
 pub(crate) fn local_addrs(bound: &[SocketAddr]) -> Vec<SocketAddr> {
@@ -76,7 +75,7 @@ pub(crate) fn announced(settings: &Settings, listening: Listening) -> services::
     if is_hub {
         let others = config.tags.iter().filter(|(key, _)| *key != hub::TAG);
         let tags = Tags::new(others.chain([(hub::TAG, "")])).map_err(Error::from);
-        match tags.and_then(|tags| services::check_room(&config.specs, &tags).map(|()| tags)) {
+        match tags.and_then(|tags| check_room(&config.specs, &tags).map(|()| tags)) {
             Ok(tags) => config.tags = tags,
             Err(error) => {
                 warn!(%error, "no room for the tag {}: members will not find this hub", hub::TAG)
@@ -86,7 +85,7 @@ pub(crate) fn announced(settings: &Settings, listening: Listening) -> services::
     let served = http.filter(|addr| settings.network.is_private() && !addr.ip().is_loopback());
     let Some(addr) = served else { return config };
     let tags = with_listener(&config.tags, addr).map_err(Error::from);
-    match tags.and_then(|tags| services::check_room(&config.specs, &tags).map(|()| tags)) {
+    match tags.and_then(|tags| check_room(&config.specs, &tags).map(|()| tags)) {
         Ok(tags) => config.tags = tags,
         Err(error) => {
             warn!(%error, "no room for the http-port tag: /targets will not list this node")

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::Result;
 use id_discovery::{
-    AccessList, DataDir,
+    AccessList, DataDir, NodeConfig,
     daemon::{ReloadEnd, data_dir::SavedSettingsFile, text::without_tickets},
 };
 use id_proto::Network;
@@ -16,18 +16,13 @@ use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 pub(crate) use self::request::{Response, request};
+use id_settings::{Args, SERVICE, SERVICE_USER, Saved, Settings, TAG, Values, reloads};
+
 use super::{
     logging::{self, Logger},
     show::Report,
 };
-use crate::{
-    Node, cli,
-    services::Services,
-    settings::{
-        Args, FAILURE_TIMEOUT, REMEMBER_GONE, SERVICE, SERVICE_USER, Saved, Settings, TAG, Values,
-        reloads,
-    },
-};
+use crate::{Node, cli, services::Services};
 
 /// The result of the last reload, which `settings.json` carries to `config set`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -162,7 +157,7 @@ impl<'a> Reloader<'a> {
             // An unreadable accepted secret would cut this node off once the old one is removed.
             settings.secrets(settings.network.clone())?;
             let next = settings.next_network();
-            let access = settings.live.access(dir.as_deref())?;
+            let access = settings.access_with_keys(dir.as_deref())?;
             anyhow::Ok((settings, access, next))
         });
         read.await?
@@ -187,7 +182,7 @@ impl<'a> Reloader<'a> {
                 settings, "SIGHUP: these settings need a restart to take effect"
             );
         }
-        for peer in new.live.bootstrap.iter().filter(|peer| !access.admits(&peer.id)) {
+        for peer in new.bootstrap.iter().filter(|peer| !access.admits(&peer.id)) {
             warn!(peer = %peer.id, "the access lists now exclude a --bootstrap peer; the next start will fail");
         }
         let (denied, allowed) = (access.deny.len(), access.allow.as_ref().map(BTreeSet::len));
@@ -196,9 +191,13 @@ impl<'a> Reloader<'a> {
         let has_lists = denied > 0 || allowed.is_some();
         let summary = if has_lists { format!("; peers allowed: {access}") } else { String::new() };
         let n_before = self.node.discovery().view().entries.len();
-        self.node.discovery().set_access(access).await;
+        let configure = |config: &mut NodeConfig| {
+            new.configure(config, |key| changed.contains(&key));
+            config.membership.access = access;
+        };
+        self.node.discovery().reconfigure(configure).await.expect("the settings are validated");
         let removed = n_before.saturating_sub(self.node.discovery().view().entries.len());
-        self.change(&new, &changed).await;
+        self.change(&new, &changed);
         self.outcome.restart_needed = stale.into_iter().map(str::to_owned).collect();
         self.last = new;
         self.record().await;
@@ -233,31 +232,13 @@ impl<'a> Reloader<'a> {
         }
     }
 
-    /// Applies the changed settings other than the access lists.
-    async fn change(&self, new: &Settings, changed: &[&str]) {
-        if changed.contains(&"name")
-            && let Err(error) = self.node.discovery().set_name(new.live.name.clone()).await
-        {
-            warn!(%error, "SIGHUP: the name can't be changed");
-        }
+    /// Applies the changed settings that the library's configuration lacks.
+    fn change(&self, new: &Settings, changed: &[&str]) {
         if changed.contains(&"name") {
             cli::warnings::warn_of_ignored_name(new, self.node);
         }
         if [TAG, SERVICE, SERVICE_USER].iter().any(|key| changed.contains(key)) {
             self.services.configure(cli::listeners::announced(new, self.listening));
-        }
-        if changed.contains(&REMEMBER_GONE) {
-            self.node.discovery().remember_gone(new.layers.remember_gone()).await;
-        }
-        if changed.contains(&FAILURE_TIMEOUT)
-            && let Err(error) =
-                self.node.discovery().set_failure_timeout(new.failure_timeout()).await
-        {
-            warn!(%error, "SIGHUP: the failure timeout can't be changed");
-        }
-        if changed.contains(&"bootstrap") {
-            self.node.discovery().set_seeds(new.hosts().seeds);
-            self.node.discovery().set_bootstrap(new.live.bootstrap.clone()).await;
         }
         if changed.contains(&"log-level") {
             self.set_log_level(new);
@@ -268,7 +249,7 @@ impl<'a> Reloader<'a> {
         if logging::filter_by_variable().is_some() {
             return warn!("SIGHUP: RUST_LOG overrides the log level");
         }
-        if let Err(error) = self.logger.set_level(new.live.log_level) {
+        if let Err(error) = self.logger.set_level(new.log_level) {
             warn!(%error, "SIGHUP: the log level can't be changed");
         }
     }

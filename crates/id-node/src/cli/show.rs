@@ -10,13 +10,11 @@ use id_discovery::daemon::{
     data_dir::{is_locked, last_network, running_settings},
     enrolment::Stored,
 };
+use id_settings::{Given, Options, Origin, Saved, Settings, Values, named_like_settings, opposite};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{logging::filter_by_variable, reload::Outcome, saved::in_last_network};
-use crate::settings::{
-    Given, Options, Origin, Saved, Settings, Values, named_like_settings, opposite,
-};
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.
 const FORMAT_VERSION: &str = "1.3";
@@ -153,7 +151,7 @@ impl Report {
     pub(crate) fn is_of_machine(given: &Given) -> bool {
         given.with_file().is_ok_and(|layers| {
             let options = Options { data_dir: None, ..layers.options.clone() };
-            layers.file().is_none() && layers.values(&options).values().all(Value::is_null)
+            layers.file().is_none() && options.values().values().all(Value::is_null)
         })
     }
 

@@ -6,8 +6,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use id_discovery::daemon::{check_names, checkup, lookup_host};
-use id_node::endpoint::configured_proxy;
+use id_discovery::daemon::{check_names, checkup, endpoint::configured_proxy, lookup_host};
 use tokio::time::timeout;
 
 use super::DoctorRun;
@@ -43,7 +42,7 @@ pub(super) async fn names(doctor: &DoctorRun) -> Vec<Name> {
     let relays = relays.filter(|_| !is_proxied);
     let hosts = hosts.chain(relays).filter(|(host, _)| is_name(host));
     let hosts = join_all(hosts.map(|(host, purpose)| resolve(host, purpose)));
-    let config = settings.hosts();
+    let config = settings.node_config().hosts();
     let records =
         check_names(&doctor.endpoint, &settings.network, &settings.bootstrap_dns, &config);
     let (hosts, records) = futures::future::join(hosts, records).await;

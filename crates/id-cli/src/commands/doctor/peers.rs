@@ -67,7 +67,7 @@ async fn status(doctor: &DoctorRun, runtime: &RuntimeFile) -> Result<OwnStatus, 
 /// Queries the peers given on the command line, and the bootstrap peers.
 pub(super) async fn configured(doctor: &DoctorRun) -> Vec<Peer> {
     let named: BTreeSet<PublicKey> = doctor.named.iter().map(|peer| peer.id).collect();
-    let bootstrap = doctor.settings.live.bootstrap.iter().filter(|peer| !named.contains(&peer.id));
+    let bootstrap = doctor.settings.bootstrap.iter().filter(|peer| !named.contains(&peer.id));
     let named = doctor.named.iter().map(|peer| (peer, Why::Named));
     let all = named.chain(bootstrap.map(|peer| (peer, Why::Bootstrap)));
     join_all(all.map(|(peer, why)| ask(doctor, peer.clone(), why))).await
@@ -76,7 +76,7 @@ pub(super) async fn configured(doctor: &DoctorRun) -> Vec<Peer> {
 /// Queries the named and the bootstrap peers that are given by host. An error names a host at which
 /// no node responds.
 pub(super) async fn seeds(doctor: &DoctorRun) -> Vec<Result<Peer, (Why, String)>> {
-    let hosts = doctor.settings.hosts();
+    let hosts = doctor.settings.node_config().hosts();
     // Any node will do here: the step `membership` reports a wrong secret.
     let network = Network::public();
     let named = doctor.named_hosts.iter().map(|it| (it, Why::Named));
@@ -102,7 +102,7 @@ pub(super) async fn found(
     found: Vec<EndpointAddr>,
 ) -> Vec<Peer> {
     let configured: BTreeSet<PublicKey> =
-        doctor.named.iter().chain(&doctor.settings.live.bootstrap).map(|peer| peer.id).collect();
+        doctor.named.iter().chain(&doctor.settings.bootstrap).map(|peer| peer.id).collect();
     let is_new = |peer: &EndpointAddr| !configured.contains(&peer.id) && Some(peer.id) != own;
     let some: Vec<_> = found.into_iter().filter(is_new).take(MAX_FOUND).collect();
     if some.is_empty() {
@@ -135,7 +135,7 @@ async fn ask(doctor: &DoctorRun, peer: EndpointAddr, why: Why) -> Peer {
     let (outcome, refuses_node) =
         tokio::join!(answer(doctor, peer.clone()), refuses_node(doctor, peer));
     let outcome = outcome.map_err(|AskError { kind, message }| Failure { kind, message });
-    let is_admitted = doctor.settings.live.access.admits(&node_id);
+    let is_admitted = doctor.settings.access.admits(&node_id);
     Peer { node_id, why, is_here, is_admitted, refuses_node, outcome }
 }
 

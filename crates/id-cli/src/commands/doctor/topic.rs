@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use id_client::id_proto::iroh_base::EndpointAddr;
-use id_node::{
-    NodeConfig, Observer,
-    endpoint::{self, EndpointOptions},
-    settings::Settings,
+use id_discovery::{
+    NodeConfig,
+    daemon::{
+        Observer,
+        endpoint::{self, EndpointOptions},
+    },
 };
+use id_settings::Settings;
 use tokio::time::timeout;
 
 use crate::doctor::facts::TopicPeers;
@@ -37,12 +40,6 @@ async fn join(settings: &Settings) -> Option<Observer> {
         ..EndpointOptions::default()
     };
     let endpoint = endpoint::bind(options).await.ok()?;
-    let config = NodeConfig {
-        bootstrap: settings.live.bootstrap.clone(),
-        dht: settings.dht.clone(),
-        mdns: settings.mdns,
-        bootstrap_dns: settings.bootstrap_dns.clone(),
-        ..NodeConfig::observer(settings.network.clone())
-    };
-    Observer::join(endpoint, config, settings.hosts()).await.ok()
+    let config = NodeConfig { relays: Vec::new(), ..settings.node_config() };
+    Observer::join(endpoint, config).await.ok()
 }

@@ -4,9 +4,10 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::{
-    DataDir, EnrolError, Standing, StandingState,
+    DataDir, EnrolError, Relay, Standing, StandingState,
     daemon::{
         data_dir::{self, RuntimeFile},
+        endpoint::{self, EndpointOptions},
         enrolment::{self, Request, Search, Sponsor, Stored, Transition},
     },
     id_client::Client,
@@ -15,15 +16,12 @@ use id_proto::{
     BootstrapList, Network, PeerRef, Seed, Ticket, iroh_base::EndpointAddr,
     roster::RosterInvitation,
 };
+use id_settings::{Given, Settings};
 use iroh::Endpoint;
 use tokio::time::timeout;
 
 use super::{Confirmation, Plan, SharedSecret, Target, relay};
-use crate::{
-    cli::{hints, logging::note, saved::Snapshot},
-    endpoint::{self, EndpointOptions, Relay},
-    settings::{self, Given, Settings},
-};
+use crate::cli::{hints, logging::note, saved::Snapshot};
 
 /// Timeout for closing an endpoint. Origin: a round trip between continents.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -60,7 +58,7 @@ pub(crate) struct Join {
 
 impl Join {
     /// Validates a `join` with either kind of invitation.
-    pub(super) fn plan(text: &str, args: &settings::Join, given: &mut Given) -> Result<Plan> {
+    pub(super) fn plan(text: &str, args: &id_settings::Join, given: &mut Given) -> Result<Plan> {
         let starts = !args.start.no_start;
         let (invitation, hosts) = match (RosterInvitation::parse_with_hosts(text), text.parse()) {
             (Ok(parsed), _) => parsed,
@@ -104,7 +102,7 @@ impl Join {
         let peers: Vec<_> = named.peers.iter().flat_map(PeerRef::addrs).cloned().collect();
         let mut search = Search {
             peers: [&peers[..], &invitation.peers].concat(),
-            hosts: target.settings.hosts(),
+            hosts: target.settings.node_config().hosts(),
             dns_names: target.settings.bootstrap_dns.clone(),
             mdns: target.settings.mdns,
             timeout: Duration::from_secs(args.timeout.into()),
@@ -194,7 +192,7 @@ impl Join {
     }
 
     fn redeem(&self, dir: &Arc<DataDir>) -> Result<Option<Sponsor>> {
-        let name = self.target.settings.live.name.clone();
+        let name = self.target.settings.name.clone();
         with_endpoint(self.endpoint_options(dir)?, async |endpoint| {
             let invitation = (&self.invitation, &self.hosts[..]);
             let search = &self.search;

@@ -1,4 +1,4 @@
-//! The settings that a reload can change.
+//! The access lists, from flags and files.
 
 use std::{
     collections::BTreeSet,
@@ -7,62 +7,22 @@ use std::{
     path::Path,
 };
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use id_discovery::{
     AccessList, DataDir, DataDirError,
-    daemon::{MAX_LIST_LEN, check_name, parse_ids, parse_list},
+    daemon::{MAX_LIST_LEN, parse_ids, parse_list},
 };
-use id_proto::{
-    Network,
-    iroh_base::{EndpointAddr, PublicKey},
-};
+use id_proto::iroh_base::PublicKey;
 
-use super::{log::LogLevel, options::Options, parse_bootstrap};
-
-/// The keys of the options behind [`Live`].
-pub const KEYS: [&str; 9] = [
-    "name",
-    "bootstrap",
-    "deny",
-    "deny-file",
-    "allow",
-    "allow-file",
-    "operator",
-    "allow-write",
-    "log-level",
-];
+use super::{Options, Settings};
 
 type Open<'a> = &'a dyn Fn(&str, &Path) -> io::Result<File>;
 
-/// The settings that a running node applies on reload.
-#[derive(Debug, Clone)]
-pub struct Live {
-    pub access: AccessList,
-    pub name: Option<String>,
-    pub bootstrap: Vec<EndpointAddr>,
-    pub log_level: LogLevel,
-}
-
-impl Live {
-    pub fn new(options: &Options, network: &Network) -> Result<Self> {
-        Self::read(options, network, &|_, file| File::open(file))
-    }
-
-    /// Like [`Self::new`], but `open` opens the file that a key names.
-    pub(super) fn read(options: &Options, network: &Network, open: Open<'_>) -> Result<Self> {
-        let bootstrap = parse_bootstrap(options.bootstrap.as_deref())?;
-        Ok(Self {
-            access: access(options, open)?,
-            name: name(options.name.clone(), network)?,
-            bootstrap: bootstrap.iter().flat_map(|peer| peer.addrs()).cloned().collect(),
-            log_level: options.layer().log_level(),
-        })
-    }
-
+impl Settings {
     /// Returns the access lists, extended by the keys in the data directory: `operator-key`, with
     /// which `id-cli` imports peers, and, if there is an allow list, `cli-key`, with which it sends
     /// requests. Creates missing keys.
-    pub fn access(&self, dir: Option<&DataDir>) -> Result<AccessList, DataDirError> {
+    pub fn access_with_keys(&self, dir: Option<&DataDir>) -> Result<AccessList, DataDirError> {
         let mut access = self.access.clone();
         let Some(dir) = dir else {
             return Ok(access);
@@ -78,23 +38,8 @@ impl Live {
     }
 }
 
-/// Returns the name to announce; an empty one means none. The default is the host name, but only on
-/// a private network, so that strangers don't learn it.
-fn name(name: Option<String>, network: &Network) -> Result<Option<String>> {
-    let Some(name) = name else { return Ok(machine_name().filter(|_| network.is_private())) };
-    if name.is_empty() {
-        return Ok(None);
-    }
-    check_name(&name).map_err(|why| anyhow!("--name: {why}"))?;
-    Ok(Some(name))
-}
-
-fn machine_name() -> Option<String> {
-    let name = gethostname::gethostname().into_string().ok()?;
-    Some(name).filter(|name| check_name(name).is_ok() && name != "localhost")
-}
-
-fn access(options: &Options, open: Open<'_>) -> Result<AccessList> {
+/// Reads the access lists. `open` opens the file that a key names.
+pub(super) fn read(options: &Options, open: Open<'_>) -> Result<AccessList> {
     let deny = [
         options.deny.as_deref().map(|ids| listed("--deny", ids)),
         options.deny_file.as_deref().map(|file| in_file("deny-file", file, open)),
@@ -139,15 +84,4 @@ fn union(lists: [Option<Result<BTreeSet<PublicKey>>>; 2]) -> Result<Option<BTree
         all.extend(more);
         all
     }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn live_keys_are_options() {
-        let options = Options::default().values();
-        assert!(KEYS.iter().all(|key| options.contains_key(*key) && crate::settings::reloads(key)));
-    }
 }
