@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use id_discovery::{
     Builder, Discovery, NodeError, RegisterError, Role, SecretSettings,
-    daemon::{Acceptor, HostConfig, MAX_SEEDS},
+    daemon::{Acceptor, RelayCounts},
 };
 use id_proto::{PeerEntry, SignedAnnouncement, Source, Tags, Ticket, iroh_base::PublicKey};
 use iroh::Endpoint;
@@ -19,6 +19,7 @@ use crate::{NodeConfig, PeerEvents};
 
 /// Timeout for closing the endpoint. Origin: live peers acknowledge within a round trip; iroh would
 /// wait 3 s for the others.
+#[cfg(feature = "program")]
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The same, if the ports must be freed. Origin: longer than those 3 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
@@ -47,8 +48,6 @@ pub struct DaemonOptions {
     pub relay: Option<crate::relay::Listener>,
     /// The secrets, if the network of the [`NodeConfig`] is not all of them.
     pub secrets: Option<SecretSettings>,
-    /// The settings that contain host names.
-    pub hosts: HostConfig,
 }
 
 impl Node {
@@ -60,7 +59,9 @@ impl Node {
     ///
     /// Fails if the configuration is invalid. Unreachable peers are not an error.
     pub async fn spawn(endpoint: Endpoint, config: NodeConfig) -> Result<Self, NodeError> {
-        Self::without_services(endpoint, config, HostConfig::default()).await
+        let secrets = SecretSettings::of(config.network.clone());
+        let serve = |discovery: &Discovery| discovery.serve_with(Vec::new(), true);
+        Self::start(endpoint, config, secrets, None, serve).await
     }
 
     /// Starts a node as the `id-node` program does, with services if its network is private.
@@ -76,12 +77,13 @@ impl Node {
     pub async fn spawn_daemon(
         endpoint: Endpoint,
         config: NodeConfig,
-        DaemonOptions { services: declared, relay, secrets, mut hosts }: DaemonOptions,
+        DaemonOptions { services: declared, relay, secrets }: DaemonOptions,
     ) -> Result<(Self, Services), NodeError> {
         let secrets = secrets.unwrap_or_else(|| SecretSettings::of(config.network.clone()));
         let startup = services::Startup::check(&endpoint, declared, config.data_dir.clone()).await;
-        let (tags, mut started, mut relaying) = (startup.tags(), None, None);
-        hosts.relay = relay.as_ref().map(crate::relay::Listener::counts);
+        let config = NodeConfig { tags: startup.tags(), ..config };
+        let (mut started, mut relaying) = (None, None);
+        let relay_counts = relay.as_ref().map(crate::relay::Listener::counts);
         let serve = |discovery: &Discovery| {
             let (services, mut protocols) = Services::new(discovery, startup);
             started = Some(services);
@@ -90,7 +92,7 @@ impl Node {
             protocols.extend(protocol);
             discovery.serve_with(protocols, false)
         };
-        let node = Self::start(endpoint, config, tags, secrets, hosts, serve).await?;
+        let node = Self::start(endpoint, config, secrets, relay_counts, serve).await?;
         let services = started.expect("a running node serves");
         node.served.services.get_or_init(|| services.reporter());
         Ok((Self { _relay: relaying, ..node }, services))
@@ -111,22 +113,11 @@ impl Node {
         self.discovery.reader().responder().routes.reached_at(id, addr);
     }
 
-    async fn without_services(
-        endpoint: Endpoint,
-        config: NodeConfig,
-        hosts: HostConfig,
-    ) -> Result<Self, NodeError> {
-        let secrets = SecretSettings::of(config.network.clone());
-        let serve = |discovery: &Discovery| discovery.serve_with(Vec::new(), true);
-        Self::start(endpoint, config, Tags::default(), secrets, hosts, serve).await
-    }
-
     async fn start(
         endpoint: Endpoint,
         config: NodeConfig,
-        tags: Tags,
         secrets: SecretSettings,
-        hosts: HostConfig,
+        relay_counts: Option<Arc<RelayCounts>>,
         serve: impl FnOnce(&Discovery) -> Result<Acceptor, RegisterError>,
     ) -> Result<Self, NodeError> {
         #[cfg(feature = "http")]
@@ -134,13 +125,8 @@ impl Node {
         let builder = Discovery::builder(endpoint, config.network.clone())
             .configure(|defaults| *defaults = config)
             .without_preset_advice()
-            .secrets(secrets)
-            .tags(tags.iter())
-            .seeds(hosts.seeds.into_iter().take(MAX_SEEDS))
-            .advertise(hosts.advertise);
-        let builder = hosts.default_port.into_iter().fold(builder, Builder::default_port);
-        let builder = hosts.relay.into_iter().fold(builder, Builder::relay_counts);
-        let builder = if hosts.uses_system_dns { builder.uses_system_dns() } else { builder };
+            .secrets(secrets);
+        let builder = relay_counts.into_iter().fold(builder, Builder::relay_counts);
         let discovery = builder.spawn().await?;
         let acceptor = serve(&discovery).expect("nothing serves it yet");
         Ok(Self {
@@ -218,6 +204,7 @@ impl Node {
     }
 
     /// Like [`Node::shutdown`], but may leave the ports bound instead of waiting for dead peers.
+    #[cfg(feature = "program")]
     pub(crate) async fn shutdown_quickly(self) {
         self.stop(CLOSE_TIMEOUT).await;
     }

@@ -249,20 +249,13 @@ async fn serve(
     data_dir: Option<Arc<DataDir>>,
     signals: Signals,
 ) -> Result<Stopped> {
-    let config = NodeConfig {
-        name: settings.live.name.clone(),
-        bootstrap: settings.live.bootstrap.clone(),
-        gossip: settings.gossip,
-        dht: settings.dht.clone(),
-        mdns: settings.mdns,
-        bootstrap_dns: settings.bootstrap_dns.clone(),
-        announce_addrs: settings.announce_addrs,
-        membership: settings.membership(settings.live.access(data_dir.as_deref())?),
+    let mut config = NodeConfig {
         #[cfg(feature = "blobs")]
         blobs: settings.blobs.then(|| cli::blob_store(data_dir.as_deref())),
         data_dir: data_dir.clone(),
-        ..NodeConfig::new(settings.network.clone())
+        ..settings.node_config()
     };
+    config.membership.access = settings.access_with_keys(data_dir.as_deref())?;
     let http = listener.as_ref().and_then(|listener| listener.local_addr().ok());
     let (relay, relay_error) = match cli::listeners::listen_relay(settings, &endpoint) {
         Ok(relay) => (relay, None),
@@ -272,18 +265,14 @@ async fn serve(
     let listening = Listening { http, is_hub: relay.is_some() };
     let services = cli::listeners::announced(settings, listening);
     let settings = &cli::enrolment::save_at_start(settings)?;
-    let options =
-        DaemonOptions { services, relay, secrets: Some(secrets), hosts: settings.hosts() };
+    let options = DaemonOptions { services, relay, secrets: Some(secrets) };
     let (node, services) = Node::spawn_daemon(endpoint, config, options).await?;
     sponsor.inspect(|sponsor| node.report_sponsor(*sponsor));
     relay_error.inspect(|error| node.report_relay_error(error));
     let _dns = dns.map(|sockets| services.serve_dns(sockets));
-    node.discovery().set_failure_timeout(settings.failure_timeout()).await?;
     cli::warnings::warn_if_weak(node.discovery().network());
     cli::warnings::warn_if_lan_only(settings);
     cli::warnings::warn_of_ignored_name(settings, &node);
-    node.discovery().set_relays(settings.relay.urls()).await;
-    node.discovery().remember_gone(settings.layers.remember_gone()).await;
     let http = listener.map(|listener| node.serve_http(listener, settings.http_host.clone()));
     let http = http.transpose().context("--http")?;
     let Some(dir) = data_dir else {
