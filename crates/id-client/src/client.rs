@@ -8,6 +8,8 @@ mod keyring;
 mod listing;
 mod merged_tables;
 pub(crate) mod names;
+#[cfg(all(target_family = "wasm", target_os = "unknown"))]
+mod no_socket;
 mod paths;
 pub(crate) mod response;
 mod session;
@@ -34,14 +36,18 @@ pub use keyring::ToldKeyring;
 pub use response::Whoami;
 pub use session::Session;
 
+#[cfg(all(target_family = "wasm", target_os = "unknown"))]
+use self::no_socket::Socket;
 use self::{
     dial::Sent,
     snapshot::{TablePart, TableRequest},
 };
+#[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+use crate::local::socket::Socket;
 use crate::{
     clock,
     crawl::RejectReason,
-    entry::{Validator, VerifiedEntry},
+    entry::{self, Validator, VerifiedEntry},
     error::{AskError, FailKind},
     quic,
     transport::{Reply, Route, Transport},
@@ -64,7 +70,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// when first polled, and cancels its request when dropped.
 #[derive(Debug, Clone)]
 pub struct Client {
-    endpoint: Endpoint,
+    /// Dials peers. A client of this machine's node may have none.
+    endpoint: Option<Endpoint>,
+    /// The way to this machine's node, which is then not dialled.
+    socket: Option<Socket>,
     network: Network,
     timeout: Duration,
     transport: QuicTransportConfig,
@@ -84,8 +93,12 @@ pub struct Pong {
 impl Client {
     /// Creates a client for the public network.
     pub fn new(endpoint: Endpoint) -> Self {
+        Self::with_links(Some(endpoint), None)
+    }
+
+    pub(crate) fn with_links(endpoint: Option<Endpoint>, socket: Option<Socket>) -> Self {
         let (network, transport) = (Network::public(), quic::client_config());
-        Self { endpoint, network, timeout: DEFAULT_TIMEOUT, transport }
+        Self { endpoint, socket, network, timeout: DEFAULT_TIMEOUT, transport }
     }
 
     /// Sets the network. The client proves membership in it, and accepts only its announcements.
@@ -103,13 +116,14 @@ impl Client {
         &self.network
     }
 
-    pub(crate) fn endpoint(&self) -> &Endpoint {
-        &self.endpoint
+    pub(crate) fn endpoint(&self) -> Option<&Endpoint> {
+        self.endpoint.as_ref()
     }
 
-    /// Replaces the endpoint.
-    pub(crate) fn through(self, endpoint: Endpoint) -> Self {
-        Self { endpoint, ..self }
+    /// Sets the endpoint that dials peers.
+    #[doc(hidden)]
+    pub fn with_endpoint(self, endpoint: Endpoint) -> Self {
+        Self { endpoint: Some(endpoint), ..self }
     }
 
     /// Opens a connection to `peer` for several requests.
@@ -194,7 +208,7 @@ impl Client {
     #[doc(hidden)]
     pub fn over(&self, session: &Session) -> Session {
         let mut session = session.clone();
-        session.proof = self.network.prove(&self.endpoint.id(), &session.remote_id());
+        session.proof = session.prove(&self.network);
         session.network_tags = self.network.tags().into();
         session
     }
@@ -233,11 +247,11 @@ impl Client {
     {
         let client = self.clone();
         let entries = session.map_ok(move |session| {
-            let (me, network) = (client.endpoint.id(), &client.network);
+            let network = &client.network;
             let request = listing::request(network, session.proof, max_entries);
             let first = session.request_pages(request, max_entries);
             let first = listing::with_fallback(first, network, &session, max_entries);
-            let others = session.for_accepted_secrets(me, network);
+            let others = session.for_accepted_secrets(network);
             client.verified(session, merged_tables::tables(first, others, max_entries))
         });
         entries.try_flatten_stream()
@@ -252,15 +266,25 @@ impl Client {
         let network_tags: Arc<[_]> = self.network.tags().into();
         let checker = Checker::new();
         let n_threads = checker.n_threads();
+        let sender = session.clone();
         let check = move |page| {
-            let tags = network_tags.clone();
-            checker.clone().run(move || check_entries(&page, tags)).map(Ok)
+            let (tags, sender) = (network_tags.clone(), sender.clone());
+            checker.clone().run(move || check_entries(&page, tags, &sender)).map(Ok)
         };
         // `try_buffered` would yield an error before earlier pages that are still being verified.
         let pages = pages.map_ok(check).map(|page| async { page?.await }).buffered(n_threads);
         let pages = require_valid_entry(pages)
             .and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok));
         pages.map_ok(|entries| stream::iter(entries).map(Ok)).try_flatten()
+    }
+
+    /// Returns the replies that describe the connection of `session`.
+    fn reached(&self, session: &Session) -> [Reply; 2] {
+        let paths = match self.endpoint() {
+            Some(it) => crate::hubs::name_hubs(it, &session.remote_id(), session.paths()),
+            None => session.paths(),
+        };
+        [Reply::Connected(session.route()), Reply::Paths(paths)]
     }
 
     /// Looks up a blob at `peer`; see [`Session::get_name`].
@@ -284,13 +308,11 @@ impl Transport for Client {
         let network = self.network.clone();
         let request = move |proof| listing::request(&network, proof, max_entries);
         let sent = self.clone().dial_and_send(peer, request);
-        let (sent, me) = (with_deadline(self.timeout, sent), self.endpoint.id());
-        let (network, endpoint) = (self.network.clone(), self.endpoint.clone());
+        let (sent, client) = (with_deadline(self.timeout, sent), self.clone());
         let replies = async move {
             let Sent { session, response } = sent.await?;
-            let paths = crate::hubs::name_hubs(&endpoint, &session.remote_id(), session.paths());
-            let reached = [Reply::Connected(session.route()), Reply::Paths(paths)];
-            let (others, reader) = (session.for_accepted_secrets(me, &network), session.clone());
+            let (reached, network) = (client.reached(&session), client.network);
+            let (others, reader) = (session.for_accepted_secrets(&network), session.clone());
             let pages = async move { Ok(reader.read_peer_pages(response?, max_entries)) };
             let first = pages.try_flatten_stream();
             let first = listing::with_fallback(first, &network, &session, max_entries);
@@ -323,9 +345,14 @@ fn whoami_request(proof: MembershipProof) -> MetaRequest {
 
 type Verdicts = Vec<Result<VerifiedEntry, RejectReason>>;
 
-fn check_entries(page: &PeersPage, network_tags: Arc<[NetworkTag]>) -> Verdicts {
+fn check_entries(page: &PeersPage, network_tags: Arc<[NetworkTag]>, sender: &Session) -> Verdicts {
     let validator = Validator { network_tags, now_unix_secs: clock::unix_secs() };
-    validator.check_all(page.items()).collect()
+    let check = |item| {
+        // A guest knows neither the network's tags nor a better clock than the node's.
+        let entry = if sender.is_guest() { entry::decode(item) } else { validator.admit(item) };
+        sender.entry(entry?).map_err(|_| RejectReason::BadSignature)
+    };
+    page.items().map(check).collect()
 }
 
 /// Keeps the valid entries of each page, and ends in an error if there were only invalid ones.

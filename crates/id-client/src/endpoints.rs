@@ -180,7 +180,7 @@ impl RotatingTransport {
         let (endpoints, client) = (self.endpoints.clone(), self.client.clone());
         let replies = async move {
             let lease = endpoints.lease().await;
-            Ok(request(client.through(lease.endpoint.clone())).inspect(move |_| _ = &lease))
+            Ok(request(client.with_endpoint(lease.endpoint.clone())).inspect(move |_| _ = &lease))
         };
         replies.try_flatten_stream().boxed()
     }
@@ -215,7 +215,7 @@ impl Transport for RotatingTransport {
         let (endpoints, client) = (self.endpoints.clone(), self.client.clone());
         Box::pin(async move {
             let lease = endpoints.lease().await;
-            client.through(lease.endpoint.clone()).complete_tags(peer, announcements).await
+            client.with_endpoint(lease.endpoint.clone()).complete_tags(peer, announcements).await
         })
     }
 }

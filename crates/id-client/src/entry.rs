@@ -30,7 +30,7 @@ impl Validator {
         &self,
         item: Result<&[u8], DecodeError>,
     ) -> Result<UnverifiedEntry, RejectReason> {
-        item.and_then(SealedEntry::decode).map_err(unreadable).and_then(|entry| self.open(entry))
+        decode(item).and_then(|entry| self.check(entry.announcement.claimed()).map(|()| entry))
     }
 
     /// Fully validates `items`, including their signatures, in order.
@@ -64,6 +64,11 @@ impl Validator {
         }
         Ok(())
     }
+}
+
+/// Decodes an item of a page, without any check.
+pub(crate) fn decode(item: Result<&[u8], DecodeError>) -> Result<UnverifiedEntry, RejectReason> {
+    item.and_then(SealedEntry::decode).and_then(|entry| entry.open()).map_err(unreadable)
 }
 
 pub(crate) fn unreadable(error: DecodeError) -> RejectReason {

@@ -1,11 +1,11 @@
-//! Bounded reading of length-prefixed frames.
+//! Length-prefixed frames, and their bounded reading.
 //!
 //! irpc's receiver allocates the claimed length, up to 16 MiB. This reader rejects a length above
 //! its limit before allocating, and grows its buffer only as bytes arrive.
 
 use std::io;
 
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Initial buffer size, in bytes. Origin: fits most requests and small responses; the buffer then
 /// doubles as bytes arrive.
@@ -55,6 +55,23 @@ where
     Ok(Some(content))
 }
 
+/// Writes one frame. Not cancel safe.
+pub async fn write_frame<W: AsyncWrite + Unpin>(send: &mut W, content: &[u8]) -> io::Result<()> {
+    let mut frame = varint(content.len() as u64);
+    frame.extend_from_slice(content);
+    send.write_all(&frame).await
+}
+
+fn varint(mut value: u64) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while value >= 0x80 {
+        bytes.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    bytes.push(value as u8);
+    bytes
+}
+
 async fn read_length<R: AsyncRead + Unpin>(recv: &mut R) -> Result<Option<u64>, FrameError> {
     let mut length = 0;
     for shift in (0..u64::BITS).step_by(7) {
@@ -95,16 +112,6 @@ mod tests {
     fn read(mut bytes: &[u8], max: usize) -> Result<Option<Vec<u8>>, FrameError> {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(read_frame(&mut bytes, max))
-    }
-
-    fn varint(mut value: u64) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        while value >= 0x80 {
-            bytes.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        bytes.push(value as u8);
-        bytes
     }
 
     #[test]

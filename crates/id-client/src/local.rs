@@ -1,4 +1,5 @@
-//! Finds this machine's node, and reads the parts of its data directory that clients need.
+//! Finds this machine's node, reads the parts of its data directory that clients need, and connects
+//! to its socket.
 //!
 //! `id-discovery` writes these files, and `id-cli` reads them too. They share this module, which is
 //! not a stable interface: programs use [`Target::local`](crate::Target::local).
@@ -11,6 +12,7 @@ pub mod lock;
 mod node;
 mod runtime_file;
 mod secrets;
+pub mod socket;
 
 pub use self::{
     error::DataDirError,

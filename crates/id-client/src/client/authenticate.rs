@@ -39,6 +39,6 @@ impl Client {
         let page = pages.next().await?.unwrap_or_default();
         let proof = page.items().next().transpose()?;
         let proof = proof.and_then(|proof| MembershipProof::try_from(proof).ok());
-        Ok(self.network.admits(&session.remote_id(), &self.endpoint.id(), proof.as_ref()))
+        Ok(self.network.admits(&session.remote_id(), &session.caller(), proof.as_ref()))
     }
 }

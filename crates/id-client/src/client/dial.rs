@@ -6,16 +6,19 @@
 
 use id_proto::{MembershipProof, MetaRequest, roster::RosterId, version::META_ALPN};
 use iroh::{
-    EndpointAddr,
-    endpoint::{ConnectError, ConnectOptions, Connecting, Connection, RecvStream, ZeroRttStatus},
+    Endpoint, EndpointAddr,
+    endpoint::{ConnectError, ConnectOptions, Connecting, Connection, ZeroRttStatus},
 };
 
 use super::{
-    Client, Session, failure, irpc_connection::IrpcConnection, response::ResponseReader,
-    session::send_over, with_deadline,
+    Client, Session, Socket, failure,
+    irpc_connection::IrpcConnection,
+    response::ResponseReader,
+    session::{Recv, send_over},
+    with_deadline,
 };
 use crate::{
-    error::AskError,
+    error::{AskError, FailKind},
     handshake::handshake,
     hubs::{dialable, with_brief_head_start},
     misdial,
@@ -24,14 +27,16 @@ use crate::{
 /// An established session, and the result of sending its first request.
 pub(super) struct Sent {
     pub(super) session: Session,
-    pub(super) response: Result<ResponseReader<RecvStream>, AskError>,
+    pub(super) response: Result<ResponseReader<Recv>, AskError>,
 }
 
 impl Client {
     pub(super) async fn dial(self, peer: EndpointAddr) -> Result<Session, AskError> {
-        let proof = self.network.prove(&self.endpoint.id(), &peer.id);
-        let connection = misdial::connect(&self.endpoint, peer, META_ALPN, self.options());
-        self.session(connection.await, proof)
+        if let Some(socket) = self.socket_to(&peer) {
+            return Session::local(socket, &self.network, self.timeout).await;
+        }
+        let connection = misdial::connect(self.dialler()?, peer, META_ALPN, self.options());
+        self.session(connection.await)
     }
 
     /// Opens a connection for [`Session::join_roster`]. Fails with [`Busy`](crate::FailKind::Busy)
@@ -42,11 +47,10 @@ impl Client {
         sponsor: EndpointAddr,
         roster: RosterId,
     ) -> Result<Session, AskError> {
-        let proof = self.network.prove(&self.endpoint.id(), &sponsor.id);
         let options = self.options().with_additional_alpns(vec![roster.join_alpn(&sponsor.id)]);
         let dial = async {
-            let connected = misdial::connect(&self.endpoint, sponsor, META_ALPN, options).await;
-            self.session(Ok(connected.map_err(|error| failure::of_join(&error))?), proof)
+            let connected = misdial::connect(self.dialler()?, sponsor, META_ALPN, options).await;
+            self.session(Ok(connected.map_err(|error| failure::of_join(&error))?))
         };
         with_deadline(self.timeout, dial).await
     }
@@ -57,7 +61,10 @@ impl Client {
         peer: EndpointAddr,
         request: impl Fn(MembershipProof) -> MetaRequest,
     ) -> Result<Sent, AskError> {
-        let peer = dialable(&self.endpoint, peer);
+        if let Some(socket) = self.socket_to(&peer) {
+            return self.send_locally(socket, request).await;
+        }
+        let peer = dialable(self.dialler()?, peer);
         self.send_at(peer, request).await
     }
 
@@ -68,8 +75,21 @@ impl Client {
         peer: EndpointAddr,
         request: impl Fn(MembershipProof) -> MetaRequest,
     ) -> Result<Sent, AskError> {
-        let peer = dialable(&self.endpoint, peer);
-        with_brief_head_start(&self.endpoint, peer, |peer| self.send_at(peer, &request)).await
+        if let Some(socket) = self.socket_to(&peer) {
+            return self.send_locally(socket, request).await;
+        }
+        let endpoint = self.dialler()?;
+        let peer = dialable(endpoint, peer);
+        with_brief_head_start(endpoint, peer, |peer| self.send_at(peer, &request)).await
+    }
+
+    async fn send_locally(
+        &self,
+        socket: &Socket,
+        request: impl Fn(MembershipProof) -> MetaRequest,
+    ) -> Result<Sent, AskError> {
+        let session = Session::local(socket, &self.network, self.timeout).await?;
+        Ok(Sent { response: session.send_request(request(session.proof)).await, session })
     }
 
     async fn send_at(
@@ -77,7 +97,8 @@ impl Client {
         peer: EndpointAddr,
         request: impl Fn(MembershipProof) -> MetaRequest,
     ) -> Result<Sent, AskError> {
-        let (id, proof) = (peer.id, self.network.prove(&self.endpoint.id(), &peer.id));
+        let endpoint = self.dialler()?;
+        let (id, proof) = (peer.id, self.network.prove(&endpoint.id(), &peer.id));
         let finish = |connecting: Connecting| {
             let request = request(proof);
             async move {
@@ -94,14 +115,14 @@ impl Client {
                 })
             }
         };
-        let finished = handshake(&self.endpoint, &peer, META_ALPN, &self.options(), finish).await;
+        let finished = handshake(endpoint, &peer, META_ALPN, &self.options(), finish).await;
         let (connected, response) = match finished.map_err(|error| failure::of_connect(&error))? {
             Ok((connection, response)) => (Ok(connection), response),
             Err(error) => {
-                (misdial::redial(&self.endpoint, id, META_ALPN, self.options(), error).await, None)
+                (misdial::redial(endpoint, id, META_ALPN, self.options(), error).await, None)
             }
         };
-        let session = self.session(connected, proof)?;
+        let session = self.session(connected)?;
         let response = match response {
             Some(response) => response,
             None => session.send_request(request(proof)).await,
@@ -109,16 +130,21 @@ impl Client {
         Ok(Sent { session, response })
     }
 
+    fn socket_to(&self, peer: &EndpointAddr) -> Option<&Socket> {
+        self.socket.as_ref().filter(|socket| socket.node() == peer.id)
+    }
+
+    fn dialler(&self) -> Result<&Endpoint, AskError> {
+        let why = "this client reaches only this machine's node";
+        self.endpoint().ok_or_else(|| AskError::new(FailKind::NoAddress, why))
+    }
+
     fn options(&self) -> ConnectOptions {
         ConnectOptions::new().with_transport_config(self.transport.clone())
     }
 
-    fn session(
-        &self,
-        connection: Result<Connection, ConnectError>,
-        proof: MembershipProof,
-    ) -> Result<Session, AskError> {
+    fn session(&self, connection: Result<Connection, ConnectError>) -> Result<Session, AskError> {
         let connection = connection.map_err(|error| failure::of_connect(&error))?;
-        Session::new(connection, proof, self.network.tags().into(), self.timeout)
+        Session::new(connection, self.dialler()?.id(), &self.network, self.timeout)
     }
 }

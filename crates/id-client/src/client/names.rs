@@ -6,7 +6,6 @@ use id_proto::{
     FindRequest, GetRequest, IfTaken, ListRequest, MetaRequest, NameChange, NamedBlob, NamedFile,
     PutRequest, RenameRequest,
 };
-use iroh::endpoint::RecvStream;
 
 use crate::{
     client::{Session, response::Pages},
@@ -183,7 +182,7 @@ impl Session {
     }
 }
 
-type PageState = (Session, Pages<RecvStream, BlobsPage>);
+type PageState = (Session, Pages<super::session::Recv, BlobsPage>);
 
 async fn next_page(
     (session, mut pages): PageState,

@@ -7,24 +7,26 @@ use futures::{
     stream::{self, BoxStream},
 };
 use id_proto::{
-    BeaconRequest, DiscoverReport, DiscoverRequest, ExplainRequest, Explanation, IntroducersReport,
-    IntroducersRequest, ListPeersRequest, MembershipProof, MetaRequest, Network, NetworkTag,
-    PeersPage, RangeQuery, ReconcileRequest, SignedAnnouncement, StatusReport, StatusRequest,
-    WhoamiRequest,
+    BadSignature, BeaconRequest, DiscoverReport, DiscoverRequest, ExplainRequest, Explanation,
+    IntroducersReport, IntroducersRequest, ListPeersRequest, MembershipProof, MetaRequest, Network,
+    NetworkTag, PeerEntry, PeersPage, RangeQuery, ReconcileRequest, SignedAnnouncement,
+    StatusReport, StatusRequest, UnverifiedAnnouncement, WhoamiRequest,
     iroh_base::{PublicKey, TransportAddr},
 };
-use iroh::endpoint::{Connection, RecvStream};
+use iroh::endpoint::Connection;
 use irpc::{Request, rpc::RemoteConnection};
+use tokio::io::AsyncRead;
 
 use crate::{
     client::{
-        failure,
+        Socket, failure,
         irpc_connection::IrpcConnection,
         response::{Pages, ResponseReader, Whoami},
     },
     clock::{Instant, sleep},
+    entry::{UnverifiedEntry, VerifiedEntry},
     error::{AskError, FailKind},
-    transport::Route,
+    transport::{PathKind, Route},
 };
 
 /// Number of concurrent `Discover` requests. Origin: a guess. It is enough to hide the round-trip
@@ -32,6 +34,9 @@ use crate::{
 const DISCOVER_CONCURRENCY: usize = 4;
 /// Delay before retrying a busy peer. Origin: protocol.md tells clients to retry after a second.
 const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The stream of a response. Dropping it cancels the request.
+pub(super) type Recv = Box<dyn AsyncRead + Send + Unpin>;
 
 /// An open connection to a peer, which can carry concurrent requests.
 ///
@@ -41,7 +46,7 @@ const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The client's timeout applies to each request, and to each page of a listing.
 #[derive(Clone)]
 pub struct Session {
-    pub(super) open: Arc<OpenConnection>,
+    link: Link,
     pub(super) proof: MembershipProof,
     /// The tags of the network's current and other secrets.
     pub(super) network_tags: Arc<[NetworkTag]>,
@@ -49,40 +54,125 @@ pub struct Session {
     pub(super) timeout: Duration,
 }
 
+/// The carrier of a session's requests.
+#[derive(Clone)]
+enum Link {
+    /// A connection, and the id of its local endpoint.
+    Quic(Arc<OpenConnection>, PublicKey),
+    /// The socket of this machine's node, to which each request connects anew.
+    Local(Socket),
+}
+
+impl Link {
+    /// Returns the ids of the caller and of the peer.
+    fn ends(&self) -> (PublicKey, PublicKey) {
+        match self {
+            Self::Quic(open, me) => (*me, open.0.remote_id()),
+            Self::Local(socket) => (socket.caller(), socket.node()),
+        }
+    }
+}
+
 impl Session {
+    /// Creates a session on a connection of the endpoint `me`.
     pub(super) fn new(
         connection: Connection,
-        proof: MembershipProof,
-        network_tags: Arc<[NetworkTag]>,
+        me: PublicKey,
+        network: &Network,
         timeout: Duration,
     ) -> Result<Self, AskError> {
         let open = OpenConnection(connection);
         let first_route = open
             .route()
             .ok_or_else(|| AskError::new(FailKind::Lost, "the connection has no open path"))?;
-        Ok(Self { open: Arc::new(open), proof, network_tags, first_route, timeout })
+        Ok(Self::on(Link::Quic(Arc::new(open), me), first_route, network, timeout))
+    }
+
+    /// Creates a session with this machine's node, once that responds on `socket`.
+    pub(super) async fn local(
+        socket: &Socket,
+        network: &Network,
+        timeout: Duration,
+    ) -> Result<Self, AskError> {
+        let started = Instant::now();
+        socket.greet().await?;
+        let route = Route { path: PathKind::Direct, rtt: started.elapsed() };
+        Ok(Self::on(Link::Local(socket.clone()), route, network, timeout))
+    }
+
+    fn on(link: Link, first_route: Route, network: &Network, timeout: Duration) -> Self {
+        let (me, peer) = link.ends();
+        let (proof, network_tags) = (network.prove(&me, &peer), network.tags().into());
+        Self { link, proof, network_tags, first_route, timeout }
+    }
+
+    /// Returns the caller's proof of membership in `network`.
+    pub(super) fn prove(&self, network: &Network) -> MembershipProof {
+        network.prove(&self.caller(), &self.remote_id())
+    }
+
+    /// Returns the id by which the peer knows the caller.
+    pub(super) fn caller(&self) -> PublicKey {
+        self.link.ends().0
+    }
+
+    /// Returns whether the session runs over the socket of this machine's node.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.link, Link::Local(_))
+    }
+
+    /// Returns whether that socket is the one for users without the secret.
+    pub(crate) fn is_guest(&self) -> bool {
+        matches!(&self.link, Link::Local(socket) if socket.is_guest())
+    }
+
+    /// Returns whether the caller accepts announcements with `tag`.
+    pub(crate) fn knows(&self, tag: NetworkTag) -> bool {
+        self.is_guest() || self.network_tags.contains(&tag)
+    }
+
+    /// Verifies an announcement that this session has received, unless this machine's node has done
+    /// so.
+    pub(crate) fn verify(
+        &self,
+        announcement: UnverifiedAnnouncement,
+    ) -> Result<SignedAnnouncement, BadSignature> {
+        if self.is_local() { Ok(announcement.assume_verified()) } else { announcement.verify() }
+    }
+
+    /// Like [`Self::verify`], for an entry.
+    pub(crate) fn entry(&self, entry: UnverifiedEntry) -> Result<VerifiedEntry, BadSignature> {
+        let PeerEntry { announcement, age, source, verified_age } = entry;
+        Ok(PeerEntry { announcement: self.verify(announcement)?, age, source, verified_age })
     }
 
     /// Returns a session on this connection for each other accepted secret of `network`.
-    pub(super) fn for_accepted_secrets(&self, me: PublicKey, network: &Network) -> Vec<Self> {
-        let peer = self.remote_id();
-        let as_member = |it: &Network| Self { proof: it.prove(&me, &peer), ..self.clone() };
+    pub(super) fn for_accepted_secrets(&self, network: &Network) -> Vec<Self> {
+        let as_member = |it: &Network| Self { proof: self.prove(it), ..self.clone() };
         network.accepted().iter().map(as_member).collect()
     }
 
     /// Returns the peer's id.
     pub fn remote_id(&self) -> PublicKey {
-        self.open.0.remote_id()
+        self.link.ends().1
     }
 
     /// Returns the current path and its round-trip time.
     pub fn route(&self) -> Route {
-        self.open.route().unwrap_or(self.first_route)
+        self.connection().and_then(OpenConnection::route).unwrap_or(self.first_route)
     }
 
     /// Returns the peer's address on each open path.
     pub fn paths(&self) -> Vec<TransportAddr> {
-        self.open.0.paths().iter().map(|path| path.remote_addr().clone()).collect()
+        let Some(open) = self.connection() else { return Vec::new() };
+        open.0.paths().iter().map(|path| path.remote_addr().clone()).collect()
+    }
+
+    fn connection(&self) -> Option<&OpenConnection> {
+        match &self.link {
+            Link::Quic(open, _) => Some(open),
+            Link::Local(_) => None,
+        }
     }
 
     /// Requests the peer's identity. Fails with [`FailKind::Protocol`] if the response describes a
@@ -193,7 +283,7 @@ impl Session {
     /// Reads the pages of a response to [`list_request`].
     pub(super) fn read_peer_pages(
         self,
-        response: ResponseReader<RecvStream>,
+        response: ResponseReader<Recv>,
         max_entries: u32,
     ) -> impl Stream<Item = Result<PeersPage, AskError>> + Send + 'static + use<> {
         stream::try_unfold((self, Pages::new(response, max_entries)), next_page)
@@ -221,9 +311,10 @@ impl Session {
         stream::try_unfold(reports.buffered(DISCOVER_CONCURRENCY).boxed(), next_report)
     }
 
-    /// Closes the connection immediately. Requests in flight fail.
+    /// Closes the connection immediately. Requests in flight fail, unless they use the socket of
+    /// this machine's node.
     pub fn close(self) {
-        self.open.close();
+        self.connection().inspect(|open| open.close());
     }
 
     async fn submit(self, request: DiscoverRequest) -> Result<DiscoverReport, AskError> {
@@ -258,8 +349,11 @@ impl Session {
     pub(super) async fn send_request(
         &self,
         request: MetaRequest,
-    ) -> Result<ResponseReader<RecvStream>, AskError> {
-        send_over(IrpcConnection(self.open.0.clone()), request).await
+    ) -> Result<ResponseReader<Recv>, AskError> {
+        match &self.link {
+            Link::Quic(open, _) => send_over(IrpcConnection(open.0.clone()), request).await,
+            Link::Local(socket) => Ok(ResponseReader::new(Box::new(socket.send(&request).await?))),
+        }
     }
 
     pub(super) async fn with_deadline<T>(
@@ -274,7 +368,7 @@ impl Session {
 pub(super) async fn send_over(
     connection: impl RemoteConnection,
     request: MetaRequest,
-) -> Result<ResponseReader<RecvStream>, AskError> {
+) -> Result<ResponseReader<Recv>, AskError> {
     let client = irpc::Client::<MetaRequest>::boxed(connection);
     let request_stream = client.request().await.map_err(|e| failure::of_request(&e))?;
     let Request::Remote(sender) = request_stream else {
@@ -283,7 +377,7 @@ pub(super) async fn send_over(
     let sent = sender.write(request).await;
     // Dropping the send stream finishes it.
     let (_send, recv) = sent.map_err(|e| failure::of_write(&e))?;
-    Ok(ResponseReader::new(recv))
+    Ok(ResponseReader::new(Box::new(recv)))
 }
 
 pub(super) fn list_request(proof: MembershipProof, max_entries: u32) -> MetaRequest {
@@ -302,7 +396,7 @@ impl fmt::Debug for Session {
 
 /// A connection that closes on drop.
 #[derive(Debug)]
-pub(super) struct OpenConnection(pub(super) Connection);
+struct OpenConnection(Connection);
 
 impl OpenConnection {
     fn close(&self) {
@@ -340,7 +434,7 @@ async fn next_report(mut reports: Reports) -> Result<Option<(DiscoverReport, Rep
     Ok(reports.try_next().await?.map(|report| (report, reports)))
 }
 
-type PageState = (Session, Pages<RecvStream, PeersPage>);
+type PageState = (Session, Pages<Recv, PeersPage>);
 
 async fn next_page(
     (session, mut pages): PageState,

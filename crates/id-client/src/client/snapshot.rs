@@ -13,14 +13,15 @@ use id_proto::{
     DecodeError, MembershipProof, MetaRequest, PeersPage, SignedAnnouncement, SnapshotItem,
     SnapshotRequest, StatedPeer, StatusReport,
 };
-use iroh::{EndpointAddr, endpoint::RecvStream};
+use iroh::EndpointAddr;
 
 use super::{
     Client, MAX_ENTRIES, Session,
     dial::Sent,
     merged_tables,
     response::{Pages, ResponseReader},
-    states::{self, MAX_STATES},
+    session::Recv,
+    states::MAX_STATES,
 };
 use crate::{
     Verdict,
@@ -103,9 +104,7 @@ impl Client {
         let parts = async move {
             let sent = client.within_timeout(client.send_snapshot(peer, &request));
             let Sent { session, response } = sent.await?;
-            let paths =
-                crate::hubs::name_hubs(&client.endpoint, &session.remote_id(), session.paths());
-            let reached = [Reply::Connected(session.route()), Reply::Paths(paths)];
+            let reached = client.reached(&session);
             let rest = client.read_table(session, response, request).try_flatten_stream();
             Ok(stream::iter(reached).map(|it| Ok(TablePart::Reply(it))).chain(rest))
         };
@@ -135,7 +134,7 @@ impl Client {
     async fn read_table(
         self,
         session: Session,
-        response: Result<ResponseReader<RecvStream>, AskError>,
+        response: Result<ResponseReader<Recv>, AskError>,
         request: TableRequest,
     ) -> Result<Parts, AskError> {
         let (preface, pages) = match self.read_preface(&session, response?, &request).await {
@@ -156,9 +155,9 @@ impl Client {
     async fn read_preface(
         &self,
         session: &Session,
-        response: ResponseReader<RecvStream>,
+        response: ResponseReader<Recv>,
         TableRequest { scope, baseline, .. }: &TableRequest,
-    ) -> Result<(Vec<TablePart>, ResponseReader<RecvStream>), AskError> {
+    ) -> Result<(Vec<TablePart>, ResponseReader<Recv>), AskError> {
         let max_states = if *scope == Scope::States { MAX_STATES } else { 0 };
         let max_ages = baseline.as_ref().map_or(0, |it| it.len());
         let max_items = u32::try_from(max_ages).unwrap_or(u32::MAX);
@@ -176,7 +175,7 @@ impl Client {
                     }
                     Ok(SnapshotItem::State(peer)) if n_states < max_states => {
                         n_states += 1;
-                        states.extend(states::checked(peer, &session.network_tags)?);
+                        states.extend(session.stated(peer)?);
                     }
                     Ok(SnapshotItem::State(_)) => return Err(invalid("too many states")),
                     Ok(_) | Err(DecodeError::UnknownVersion { .. }) => {}
@@ -219,7 +218,7 @@ impl Client {
 
     /// Appends the node's tables under the client's other accepted secrets.
     fn with_other_tables(&self, session: &Session, first: PageStream) -> PageStream {
-        let others = session.for_accepted_secrets(self.endpoint.id(), &self.network);
+        let others = session.for_accepted_secrets(&self.network);
         merged_tables::tables(first, others, MAX_ENTRIES)
     }
 }

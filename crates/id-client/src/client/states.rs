@@ -1,8 +1,8 @@
 //! Requests about suspected and departed peers.
 
 use id_proto::{
-    ForgetRequest, MetaRequest, NetworkTag, PeersPage, SignedAnnouncement, StatedPeer,
-    StatesRequest, UnverifiedAnnouncement, iroh_base::PublicKey,
+    ForgetRequest, MetaRequest, PeersPage, SignedAnnouncement, StatedPeer, StatesRequest,
+    UnverifiedAnnouncement, iroh_base::PublicKey,
 };
 
 use crate::{
@@ -63,7 +63,7 @@ impl Session {
         let mut peers = Vec::new();
         while let Some(page) = self.with_deadline(pages.next()).await? {
             for item in page.items() {
-                peers.extend(checked(item?, &self.network_tags)?);
+                peers.extend(self.stated(item?)?);
             }
         }
         self.complete_states(&mut peers).await;
@@ -86,17 +86,22 @@ impl Session {
             states => states.map(Some),
         }
     }
-}
 
-/// Decodes and verifies an item. Returns `None` for an unknown state or another network.
-pub(super) fn checked(
-    item: &[u8],
-    network_tags: &[NetworkTag],
-) -> Result<Option<StatedPeer<SignedAnnouncement>>, AskError> {
-    let Some(peer) = StatedPeer::<UnverifiedAnnouncement>::decode(item)? else { return Ok(None) };
-    // The announcement may predate a secret rotation.
-    if !network_tags.contains(&peer.entry.announcement.claimed().network_tag) {
-        return Ok(None);
+    /// Decodes and verifies an item. Returns `None` for an unknown state or another network.
+    pub(super) fn stated(
+        &self,
+        item: &[u8],
+    ) -> Result<Option<StatedPeer<SignedAnnouncement>>, AskError> {
+        let Some(StatedPeer { entry, state, gone_for }) =
+            StatedPeer::<UnverifiedAnnouncement>::decode(item)?
+        else {
+            return Ok(None);
+        };
+        // The announcement may predate a secret rotation.
+        if !self.knows(entry.announcement.claimed().network_tag) {
+            return Ok(None);
+        }
+        let entry = self.entry(entry).map_err(|error| AskError::new(FailKind::Protocol, error))?;
+        Ok(Some(StatedPeer { entry, state, gone_for }))
     }
-    peer.verify().map(Some).map_err(|error| AskError::new(FailKind::Protocol, error))
 }

@@ -7,10 +7,10 @@ use id_proto::{
     MembershipProof, MetaRequest, PeersPage, SignedAnnouncement, TagDigest, TagSet, TagsRequest,
     iroh_base::PublicKey, limits::MAX_REQUESTED_SETS,
 };
-use iroh::{EndpointAddr, endpoint::RecvStream};
+use iroh::EndpointAddr;
 use tracing::debug;
 
-use super::{Client, Session, dial::Sent, response::ResponseReader, with_deadline};
+use super::{Client, Session, dial::Sent, response::ResponseReader, session::Recv, with_deadline};
 use crate::{
     clock::{Instant, sleep},
     entry::VerifiedEntry,
@@ -49,7 +49,7 @@ impl Client {
     ) -> Vec<SignedAnnouncement> {
         let completed = with_deadline(self.timeout, async {
             let session = self.clone().dial(peer).await?;
-            let others = session.for_accepted_secrets(self.endpoint.id(), &self.network);
+            let others = session.for_accepted_secrets(&self.network);
             for session in std::iter::once(session).chain(others) {
                 session.try_complete_tags(announcements.iter_mut().collect()).await;
             }
@@ -124,7 +124,7 @@ impl Session {
 
     fn read_tag_sets(
         self,
-        response: ResponseReader<RecvStream>,
+        response: ResponseReader<Recv>,
         n_wanted: usize,
     ) -> impl Stream<Item = Result<Vec<TagSet>, AskError>> + Send + 'static + use<> {
         let pages = self.read_peer_pages(response, n_wanted.min(MAX_REQUESTED_SETS) as u32);

@@ -17,7 +17,9 @@ use super::{
     last_network,
     lock::is_locked,
     service_dir, service_dirs, service_runtime_dir,
+    socket::{Audience, Socket},
 };
+use crate::{AskError, Client, FailKind};
 
 /// How long a starting node may take from locking its data directory to writing `node.json`.
 /// Origin: a guess. It normally takes milliseconds, but longer on a busy machine.
@@ -89,6 +91,33 @@ impl LocalNode {
     /// Returns the node's address if it is running, in any network.
     pub fn addr(&self) -> Option<EndpointAddr> {
         self.runtime.as_ref().map(RuntimeFile::endpoint_addr)
+    }
+
+    /// Returns a client in `network` that reaches the node through its owner's socket, and has no
+    /// endpoint. Returns `None` if the node must be dialled instead.
+    pub async fn client(&self, network: Network) -> Option<Client> {
+        let socket = self.socket(Audience::Owner).await;
+        let socket =
+            socket.inspect_err(|error| tracing::debug!(%error, "no usable socket")).ok()?;
+        Some(Client::with_links(None, Some(socket)).with_network(network))
+    }
+
+    /// Returns a client without an endpoint, for a user who may not read the node's secret.
+    pub async fn guest_client(&self) -> Result<Client, AskError> {
+        Ok(Client::with_links(None, Some(self.socket(Audience::Guests).await?)))
+    }
+
+    /// Returns the node's socket for `audience`, if the node listens on it and this user may connect.
+    /// Does not wait for a response.
+    pub async fn socket(&self, audience: Audience) -> Result<Socket, AskError> {
+        let (Some(data_dir), Some(runtime)) = (&self.data_dir, &self.runtime) else {
+            return Err(AskError::new(FailKind::NoAddress, "no node runs on this machine"));
+        };
+        // The socket is beside the `node.json` that this user has read.
+        let is_published =
+            audience == Audience::Guests && !data_dir.join(RuntimeFile::NAME).exists();
+        let dir = if is_published { service_runtime_dir() } else { data_dir.clone() };
+        Socket::find(dir, runtime, audience).await
     }
 
     /// Returns whether the node is running in `network`. The runtime file may still have the tag of

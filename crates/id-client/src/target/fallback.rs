@@ -52,7 +52,8 @@ impl Candidates {
     }
 
     pub(super) fn is_refused_by_hubs(&self) -> bool {
-        self.hubs.as_ref().is_some_and(|it| it.have_refused(self.client.endpoint()))
+        let hubs = self.hubs.as_ref().zip(self.client.endpoint());
+        hubs.is_some_and(|(hubs, endpoint)| hubs.have_refused(endpoint))
     }
 
     /// Dials the candidates at staggered times, without waiting for earlier dials to fail, and
@@ -110,7 +111,8 @@ pub(super) fn select_fallbacks<'a>(
     peers: impl IntoIterator<Item = &'a SignedAnnouncement>,
     Candidates { client, network, hubs, seeds, .. }: &Candidates,
 ) -> Vec<EndpointAddr> {
-    let policy = AddressPolicy::of_crawl(network, &client.endpoint().addr(), seeds);
+    let Some(endpoint) = client.endpoint() else { return Vec::new() };
+    let policy = AddressPolicy::of_crawl(network, &endpoint.addr(), seeds);
     let policy = hubs.iter().fold(policy, AddressPolicy::through);
     let mut peers: Vec<_> = peers.into_iter().collect();
     peers.sort_by_cached_key(|it| it.tag(hub::TAG).is_none());
