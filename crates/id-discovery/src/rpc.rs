@@ -10,6 +10,8 @@ mod dispatch;
 mod handlers;
 mod keyrings;
 mod listing;
+#[cfg(feature = "daemon")]
+pub(crate) mod local;
 #[cfg(feature = "blobs")]
 mod names;
 pub(crate) mod networks;
@@ -34,6 +36,7 @@ pub(crate) use blob_provider::Provider;
 use callers::{Callers, Host, Limits, ip_of};
 use dispatch::respond;
 pub use handlers::{Responder, n_tasks};
+use id_client::local::socket::Audience;
 use id_proto::{iroh_base::PublicKey, limits::MAX_REQUEST_LEN};
 use iroh::{
     endpoint::{
@@ -100,6 +103,11 @@ impl Service {
             }
         })
     }
+}
+
+/// Returns whether `caller` stands for the local users who may not read the secret.
+fn is_guest(caller: &PublicKey) -> bool {
+    *caller == Audience::Guests.id()
 }
 
 /// Returns whether an attempt's first packet lists its ALPNs.

@@ -66,6 +66,16 @@ impl Discovery {
         self.0.host().serve_alone(protocols, has_hooks)
     }
 
+    /// Returns a server for the requests of `audience` on a local socket.
+    #[cfg(feature = "daemon")]
+    #[doc(hidden)]
+    pub fn local_service(
+        &self,
+        audience: id_client::local::socket::Audience,
+    ) -> crate::rpc::local::LocalService {
+        crate::rpc::local::LocalService::new(audience, self.0.host().networks.clone())
+    }
+
     /// Returns the membership check, for outgoing connections.
     #[doc(hidden)]
     pub fn gate(&self) -> Gate {

@@ -5,7 +5,7 @@ use std::{
     time::Instant,
 };
 
-use id_client::Client;
+use id_client::{Client, local::socket::Audience};
 use id_proto::{
     About, BeaconRequest, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest,
     MembershipProof, MetaResponse, Network, NetworkTag, PeersPage, ReconcileRequest, StatesRequest,
@@ -18,6 +18,7 @@ use super::{
     SecretsHandle,
     callers::{Busy, Callers},
     dispatch::{malformed, send_items},
+    is_guest,
 };
 #[cfg(feature = "blobs")]
 use crate::store::blobs::{Blobs, Passes};
@@ -84,6 +85,12 @@ pub fn n_tasks() -> u64 {
 
 impl Responder {
     pub(super) fn admits(&self, caller: PublicKey, proof: Option<MembershipProof>) -> bool {
+        // The callers of the node's sockets are no peers, so the access lists do not apply.
+        match Audience::of(&caller) {
+            Some(Audience::Owner) => return self.network.admits(&caller, &self.me, proof.as_ref()),
+            Some(Audience::Guests) => return true,
+            None => {}
+        }
         let is_member =
             self.network.admits(&caller, &self.me, proof.as_ref()) && self.access.admits(&caller);
         if is_member && self.network.is_private() {
@@ -116,7 +123,22 @@ impl Responder {
         accepts: impl Fn(NetworkTag) -> bool,
     ) -> Result<Arc<View>, MetaResponse> {
         let view = self.admits(caller, proof).then(|| self.view.borrow().clone());
-        view.and_then(|it| it.under(self.network.tag(), accepts)).ok_or_else(not_a_member)
+        view.and_then(|it| self.part_for(caller, &it, accepts)).ok_or_else(not_a_member)
+    }
+
+    /// Returns the part of `whole` for an admitted caller: see [`Self::filtered_view_for`]. A guest
+    /// has no secret, and sees all of it, as on the node's page.
+    pub(super) fn part_for(
+        &self,
+        caller: PublicKey,
+        whole: &Arc<View>,
+        accepts: impl Fn(NetworkTag) -> bool,
+    ) -> Option<Arc<View>> {
+        if is_guest(&caller) {
+            Some(whole.clone())
+        } else {
+            whole.under(self.network.tag(), accepts)
+        }
     }
 
     /// Handles `Whoami`. Non-members receive only the protocol versions.
@@ -168,10 +190,13 @@ impl Responder {
         view: &View,
         whole: &View,
     ) -> StatusReport {
+        if is_guest(&caller) {
+            return self.guest_report(whole);
+        }
         let mut channels = self.channels(view, whole);
         // Only the operator's local tools get the paths, because other members need not learn which
         // peers this node is connected to.
-        if self.access.list().own.contains(&caller) {
+        if self.access.list().own.contains(&caller) || caller == Audience::Owner.id() {
             channels.extend(self.hubs.path_channels(view));
         }
         StatusReport {
@@ -181,6 +206,24 @@ impl Responder {
             isolated: view.isolated,
             channels,
             counters: self.counters(view, whole),
+        }
+    }
+
+    /// Returns the status for a guest, which has only what the node's HTTP server shows too.
+    fn guest_report(&self, view: &View) -> StatusReport {
+        let counters = [
+            ("reachable", view.n_reachable()),
+            ("gone", view.n_gone()),
+            ("neighbours", view.neighbours.len()),
+            ("joining", self.doubt(view).is_some_and(|it| it.is_joining()).into()),
+        ];
+        StatusReport {
+            uptime_secs: self.clock.now().mono.as_secs(),
+            table_size: view.entries.len() as u64,
+            neighbours: Vec::new(),
+            isolated: view.isolated,
+            channels: self.judge(view, |it| it.standing()).into_channels().collect(),
+            counters: counters.map(|(name, n)| (name.to_owned(), n as u64)).into(),
         }
     }
 

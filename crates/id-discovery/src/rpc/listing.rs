@@ -14,6 +14,7 @@ use super::{
     callers::Callers,
     dispatch::{send_items, send_partial},
     handlers::not_a_member,
+    is_guest,
 };
 use crate::core::{
     View,
@@ -131,9 +132,10 @@ impl<'a> TableQuery<'a> {
         former: Vec<NetworkTag>,
     ) -> Self {
         // Nodes sync from each other while they join, and the owner's `revoke` command watches the
-        // table fill.
-        let accepts_partial =
-            max_entries <= MAX_SYNC_ENTRIES || node.access.list().is_owner(&caller);
+        // table fill. A guest has no secret that a table could be changing for.
+        let accepts_partial = max_entries <= MAX_SYNC_ENTRIES
+            || node.access.list().is_owner(&caller)
+            || is_guest(&caller);
         Self { node, caller, proof, max_entries: max_entries as usize, former, accepts_partial }
     }
 
@@ -150,7 +152,7 @@ impl<'a> TableQuery<'a> {
 
     fn table_of(&self, whole: &Arc<View>) -> Option<Arc<View>> {
         let tag = self.node.network.tag();
-        whole.under(tag, |it| self.former.contains(&it)).filter(|_| {
+        self.node.part_for(self.caller, whole, |it| self.former.contains(&it)).filter(|_| {
             (self.accepts_partial || whole.accepts(tag))
                 && self.node.admits(self.caller, self.proof)
         })

@@ -10,7 +10,7 @@ use std::sync::{
 
 use id_proto::{MembershipProof, NetworkTag, iroh_base::PublicKey};
 
-use super::{Responder, SecretsHandle};
+use super::{Responder, SecretsHandle, is_guest};
 use crate::{
     core::{Role, keyring::Secrets},
     net::Access,
@@ -83,7 +83,8 @@ impl Networks {
     }
 
     /// Selects the network for a request: the private one that `proof` is valid for, else a public
-    /// one, else the first. The handler must still check the proof.
+    /// one, else the first. A guest gets that of the secret in use. The handler must still check the
+    /// proof.
     pub(crate) fn responder_for(
         &self,
         caller: &PublicKey,
@@ -95,6 +96,9 @@ impl Networks {
             return Some(only.clone());
         }
         let is_known = |it: &&&Arc<Responder>| {
+            if is_guest(caller) {
+                return it.view.borrow().own.network_tag == it.network.tag();
+            }
             it.network.is_private() && it.network.admits(caller, &it.me, proof)
         };
         let known = joined.iter().find(is_known);

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     time::{Duration, Instant},
 };
 
@@ -13,7 +13,7 @@ use id_proto::{
 };
 use tokio::time::sleep;
 
-use super::{Responder, callers::Callers, dispatch::malformed, handlers::not_a_member};
+use super::{Responder, callers::Callers, dispatch::malformed, handlers::not_a_member, is_guest};
 use crate::net::interfaces::Interfaces;
 
 /// How long a relayed ping waits for hole punching. Origin: hole punching takes a few round trips
@@ -47,7 +47,10 @@ impl Responder {
         let view = self.view_for(caller.0, proof)?;
         let listed =
             self.routes.direct().into_iter().filter(|(peer, _)| view.entry(peer).is_some());
-        Ok(listed.map(|(peer, addr)| PeerPath { peer, addr }.encode()).collect())
+        // The node's HTTP server shows no port either.
+        let shown =
+            |addr: SocketAddr| if is_guest(&caller.0) { (addr.ip(), 0).into() } else { addr };
+        Ok(listed.map(|(peer, addr)| PeerPath { peer, addr: shown(addr) }.encode()).collect())
     }
 
     /// Returns the encoded routes to the listed peers, or the route of a ping.

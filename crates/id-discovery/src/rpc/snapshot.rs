@@ -40,7 +40,7 @@ impl Responder {
 
         // Like `Status` and `States`, these also cover peers whose tags the caller has not named.
         let wants_more = request.wants_status || request.max_states > 0;
-        let visible = wants_more.then(|| whole.under(self.network.tag(), |_| true)).flatten();
+        let visible = wants_more.then(|| self.part_for(caller, &whole, |_| true)).flatten();
         let status = visible.iter().filter(|_| request.wants_status);
         let status = status.map(|view| self.status_report(caller, view, &whole).encode());
         let status = status.map(|report| SnapshotItem::Status(&report).encode());
