@@ -1,13 +1,14 @@
-//! The TCP connections of a server, of which idle and stalled ones make room for new ones.
+//! The connections of a server, of which idle and stalled ones make room for new ones.
 //!
 //! The pool groups its connections by their [`Class`], and evicts from the largest group. A crowd of
 //! idle clients thus displaces its own members, and no client that behaves differently.
 
 use std::{
+    any::Any,
     collections::BTreeMap,
     io::{self, IoSlice},
     net::SocketAddr,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
     time::Duration,
@@ -55,6 +56,12 @@ impl ClientPool {
         &mut self,
         listener: &TcpListener,
     ) -> io::Result<(TcpStream, SocketAddr)> {
+        self.accept_from(listener.accept()).await
+    }
+
+    /// Like [`Self::accept`], for any listener.
+    pub(crate) async fn accept_from<T>(&mut self, accept: impl Future<Output = T>) -> T {
+        let mut accept = pin!(accept);
         loop {
             self.open.retain(|it| !it.closed.is_cancelled());
             let is_full = self.tasks.len() > self.max;
@@ -66,14 +73,14 @@ impl ClientPool {
             tokio::select! {
                 biased;
                 Some(_) = self.tasks.join_next() => {}
-                accepted = listener.accept(), if !is_full => return accepted,
+                accepted = &mut accept, if !is_full => return accepted,
                 () = sleep(EVICTION_INTERVAL), if is_full => {}
             }
         }
     }
 
     /// Spawns the task of a client, which must end on [`Activity::evicted`].
-    pub(crate) fn spawn<F>(&mut self, stream: TcpStream, serve: impl FnOnce(Client) -> F)
+    pub(crate) fn spawn<S, F>(&mut self, stream: S, serve: impl FnOnce(Client<S>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -241,34 +248,39 @@ impl Drop for Exemption {
 
 /// A connection that records the progress of its writes.
 #[derive(Debug)]
-pub(crate) struct Client {
-    pub(crate) stream: TcpStream,
+pub(crate) struct Client<S = TcpStream> {
+    pub(crate) stream: S,
     pub(crate) activity: Arc<Activity>,
     has_small_buffer: bool,
 }
 
-impl Client {
-    pub(crate) fn new(stream: TcpStream) -> Self {
+impl<S> Client<S> {
+    pub(crate) fn new(stream: S) -> Self {
         Self { stream, activity: Arc::default(), has_small_buffer: false }
     }
 
     /// Shrinks the kernel's buffer for a client that holds a shared resource. A slow reader would
     /// otherwise show progress only after a megabyte.
-    fn shrink_buffer(&mut self) {
+    fn shrink_buffer(&mut self)
+    where
+        S: Any,
+    {
         self.has_small_buffer = true;
         // Origin: one frame of a document. A failure only delays the proof of progress.
         #[cfg(target_os = "linux")]
-        let _ = socket2::SockRef::from(&self.stream).set_tcp_notsent_lowat(64 << 10);
+        if let Some(tcp) = (&self.stream as &dyn Any).downcast_ref::<TcpStream>() {
+            let _ = socket2::SockRef::from(tcp).set_tcp_notsent_lowat(64 << 10);
+        }
     }
 }
 
-impl Drop for Client {
+impl<S> Drop for Client<S> {
     fn drop(&mut self) {
         self.activity.closed.cancel();
     }
 }
 
-impl AsyncRead for Client {
+impl<S: AsyncRead + Unpin> AsyncRead for Client<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -278,7 +290,7 @@ impl AsyncRead for Client {
     }
 }
 
-impl AsyncWrite for Client {
+impl<S: AsyncWrite + Any + Unpin> AsyncWrite for Client<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

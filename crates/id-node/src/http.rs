@@ -8,7 +8,6 @@ mod documents;
 mod events;
 mod expectation;
 mod guard;
-mod local;
 mod metrics;
 mod page;
 mod targets;
@@ -34,7 +33,6 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{documents::Permits, events::Journal, guard::guard, targets::Targets};
 pub use crate::http_address::{HostNames, Listen, ParseHostError};
-use crate::shown;
 
 /// Time for the membership actor to respond before the node counts as stuck. Origin: it normally
 /// takes milliseconds; this allows for a swapping machine.
@@ -134,10 +132,7 @@ impl ServerState {
 }
 
 fn router(node: Arc<ServerState>, names: HostNames) -> Router {
-    let router = Router::new();
-    #[cfg(feature = "program")]
-    let router = router.route(shown::SERVICES_PATH, get(local::services));
-    router
+    Router::new()
         .route("/", get(async || Redirect::temporary(page::PATH)))
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -150,8 +145,6 @@ fn router(node: Arc<ServerState>, names: HostNames) -> Router {
         .route("/peers.svg", get(documents::svg))
         .route("/events", get(events::events))
         .route("/targets", get(targets::targets))
-        .route(shown::PEERS_PATH, get(local::peers))
-        .route(shown::STATUS_PATH, get(local::status))
         .fallback(not_found)
         .layer(from_fn_with_state(Arc::new(names), guard))
         .with_state(node)

@@ -1,5 +1,8 @@
 //! A running node: discovery on a dedicated endpoint.
 
+#[cfg(feature = "program")]
+mod socket;
+
 use std::{sync::Arc, time::Duration};
 
 use id_discovery::{

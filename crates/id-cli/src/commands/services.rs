@@ -10,20 +10,21 @@ use std::{
 };
 
 use anyhow::{Error, Result, anyhow};
-use id_client::id_proto::{
-    iroh_base::{PublicKey, SecretKey},
-    services::{
-        Health, ServiceName,
-        wire::{Instance, Listed, Refusal, Request, Response},
+use id_client::{
+    AskError, FailKind,
+    id_proto::{
+        iroh_base::{PublicKey, SecretKey},
+        services::{
+            Health, ServiceName,
+            wire::{self, Instance, Listed, Refusal, Request, Response},
+        },
     },
+    local::socket::Audience,
 };
 use id_discovery::daemon::data_dir::read_key;
-use id_node::{
-    services::{self, Stream},
-    shown::Services,
-};
+use id_node::services::{self, Stream};
 use id_render::{GonePeer, sanitize};
-use tokio::time::timeout;
+use tokio::{io::AsyncReadExt, time::timeout};
 
 use crate::{
     cli::{LocalArgs, ServiceCommand},
@@ -33,11 +34,13 @@ use crate::{
     known::is_called,
     local_node::LocalNode,
     output::{self, services::Item},
-    shown::ShownNode,
+    shown::{ShownNode, unreadable},
     stderr,
 };
 
-/// Timeout of a listing over HTTP. Origin: a node that has just started searches for up to 30 s,
+/// Timeout for the first bytes from the socket. Origin: it equals that of a request with a key.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of a listing through the socket. Origin: a node that has just started searches for up to 30 s,
 /// and then waits for up to 15 s for the hosts of services.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -60,15 +63,7 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
     ctx.find_local(local.data_dir.as_deref())?;
     match command {
         ServiceCommand::Services { service, json, local } => {
-            // Without HTTP, the request fails with advice about keys.
-            let shown = ShownNode::of(&ctx.local()).ok().flatten().filter(|_| local.key.is_none());
-            let listing = match shown {
-                Some(node) => node.services(LIST_TIMEOUT).await?,
-                None => {
-                    Call::start(ctx, &local, "services", Request::List).await?.listing().await?
-                }
-            };
-            let exit = list(listing, service, json)?;
+            let exit = list(listing(ctx, &local).await?, service, json)?;
             // Warn about hubs only after a successful listing. An incomplete list has its own
             // message, and an isolated node cannot reach a hub anyway.
             if matches!(exit, Exit::Ok)
@@ -125,20 +120,85 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
     }
 }
 
-/// Returns the instances, sorted by service and member.
-fn items(listing: &Services) -> Vec<Item> {
-    let item = |(instance, reason): (Instance, _)| {
-        let is_unchecked =
-            listing.unchecked.contains(&(instance.node, instance.offer.name.clone()));
-        Item { instance, reason, is_unchecked }
-    };
-    let mut instances = listing.instances.clone();
-    instances.sort_by_cached_key(|(it, _)| (it.offer.name.clone(), it.member.clone(), it.node));
-    instances.into_iter().map(item).collect()
+/// The response to a request for the list.
+#[derive(Default)]
+struct Listing {
+    items: Vec<Item>,
+    /// Why the list may lack instances.
+    doubt: Option<String>,
 }
 
-fn list(listing: Services, only: Option<ServiceName>, is_json: bool) -> Result<Exit> {
-    let (mut instances, doubt) = (items(&listing), listing.doubt);
+impl Listing {
+    /// Adds a message of the response. Returns it if it is the last one.
+    fn push(&mut self, (listed, is_unchecked): (Listed, bool)) -> Option<Response> {
+        let reason = listed.reason().map(str::to_owned);
+        match listed.into() {
+            Response::Instance(instance) => {
+                self.items.push(Item { instance, reason, is_unchecked });
+                None
+            }
+            last => Some(last),
+        }
+    }
+
+    /// Ends the list with its `last` message, and sorts it by service and member.
+    fn end(mut self, last: Response) -> Self {
+        self.items.sort_by_cached_key(|Item { instance: it, .. }| {
+            (it.offer.name.clone(), it.member.clone(), it.node)
+        });
+        Self {
+            doubt: (!matches!(last, Response::Done)).then(|| failure_of(last).to_string()),
+            ..self
+        }
+    }
+}
+
+/// Requests the list through the node's socket, or else with a key.
+async fn listing(ctx: &CommandContext, args: &LocalArgs) -> Result<Listing> {
+    let local = ctx.local();
+    // A guest of a node without HTTP gets the advice about keys.
+    let socket = match ShownNode::of(&local) {
+        _ if args.key.is_some() || is_public(&local) => None,
+        Ok(Some(_)) => Some(local.socket(Audience::Guests).await.map_err(unreadable)?),
+        _ => local.socket(Audience::Owner).await.ok(),
+    };
+    let Some(socket) = socket else {
+        return Call::start(ctx, args, "services", Request::List).await?.listing().await;
+    };
+    let silent = |_| AskError::new(FailKind::Timeout, "it does not respond");
+    let opened = timeout(GREETING_TIMEOUT, socket.services()).await.map_err(silent).flatten();
+    let (mut messages, mut listing) = (opened.map_err(unreadable)?, Listing::default());
+    let read = async {
+        loop {
+            let mut body = vec![0; messages.read_u16().await.ok()?.into()];
+            messages.read_exact(&mut body).await.ok()?;
+            if let Some(last) = listing.push(wire::decode_flagged(&body)?) {
+                return Some(last);
+            }
+        }
+    };
+    let last = timeout(LIST_TIMEOUT, read).await.map_err(silent).map_err(unreadable)?;
+    Ok(listing.end(last.ok_or_else(closed)?))
+}
+
+fn is_public(local: &LocalNode) -> bool {
+    local.network().and_then(|it| it.network().ok()).is_some_and(|it| !it.is_private())
+}
+
+fn closed() -> CliError {
+    CliError::no_source("this machine's node has stopped, or closed the connection")
+}
+
+/// Returns the error for a response that is neither expected nor a refusal.
+fn failure_of(response: Response) -> Error {
+    match response {
+        Response::Error(text) => anyhow!("{}", sanitize::text(&text)),
+        _ => anyhow!("unexpected response from this machine's node"),
+    }
+}
+
+fn list(listing: Listing, only: Option<ServiceName>, is_json: bool) -> Result<Exit> {
+    let Listing { items: mut instances, doubt } = listing;
     instances.retain(|it| only.as_ref().is_none_or(|name| *name == it.instance.offer.name));
     let render = if is_json { output::services::json } else { output::services::table };
     stdout().write_all(render(&instances).as_bytes())?;
@@ -195,7 +255,7 @@ impl Call {
         let local = ctx.local();
         let missing = || local.missing().with_hint("start `id-node`, or give its --data-dir");
         let node = local.addr().ok_or_else(missing)?;
-        if local.network().and_then(|it| it.network().ok()).is_some_and(|it| !it.is_private()) {
+        if is_public(&local) {
             let error = CliError::usage("services require a private network");
             return Err(error.with_hint("`id-node init NAME` starts one").into());
         }
@@ -219,24 +279,13 @@ impl Call {
     }
 
     /// Reads the response to [`Request::List`].
-    async fn listing(&mut self) -> Result<Services> {
-        let mut listing = Services::default();
+    async fn listing(&mut self) -> Result<Listing> {
+        let mut listing = Listing::default();
         loop {
-            let (listed, is_unchecked): (Listed, _) = self.read().await?;
-            let reason = listed.reason().map(str::to_owned);
-            match listed.into() {
-                Response::Instance(it) => {
-                    listing
-                        .unchecked
-                        .extend(is_unchecked.then(|| (it.node, it.offer.name.clone())));
-                    listing.instances.push((it, reason));
-                }
-                Response::Refused(refusal) => return Err(self.refused(refusal).into()),
-                Response::Done => return Ok(listing),
-                other => {
-                    let doubt = Some(self.unexpected(other).to_string());
-                    return Ok(Services { doubt, ..listing });
-                }
+            match listing.push(self.read().await?) {
+                Some(Response::Refused(refusal)) => return Err(self.refused(refusal).into()),
+                Some(last) => return Ok(listing.end(last)),
+                None => {}
             }
         }
     }
@@ -246,9 +295,7 @@ impl Call {
     }
 
     async fn read<T: serde::de::DeserializeOwned>(&mut self) -> Result<(T, bool)> {
-        let closed =
-            |_| CliError::no_source("this machine's node has stopped, or closed the connection");
-        Ok(self.stream.read_flagged().await.map_err(closed)?)
+        Ok(self.stream.read_flagged().await.map_err(|_| closed())?)
     }
 
     async fn done(&mut self) -> Result<()> {
@@ -261,8 +308,7 @@ impl Call {
     fn unexpected(&self, response: Response) -> Error {
         match response {
             Response::Refused(refusal) => self.refused(refusal).into(),
-            Response::Error(text) => anyhow!("{}", sanitize::text(&text)),
-            _ => anyhow!("unexpected response from this machine's node"),
+            other => failure_of(other),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     io::{IsTerminal, stdout},
-    time::{Instant, SystemTime},
+    time::SystemTime,
 };
 
 use anyhow::Result;
@@ -22,6 +22,7 @@ use crate::{
         status::{Answers, StatusDocument},
     },
     settings::{AskSettings, shown_node},
+    shown::unreadable,
     stderr,
 };
 
@@ -29,30 +30,36 @@ use crate::{
 /// large tables are slow to list.
 const MAX_NAMED: usize = 1000;
 
+/// What is requested besides the node's identity and status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    /// Nothing.
+    Guest,
+    Introducers,
+    /// The introducers, and the names of the peers.
+    Names,
+}
+
 pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> {
     let local = ctx.local();
     if args.node.is_none()
         && let Some(node) = shown_node(&args.network, &local)?
     {
-        let started = Instant::now();
-        let status = node.status(args.timeout).await?;
+        let client = node.client().await?.with_timeout(args.timeout);
+        let answers = ask(client, node.addr, Extent::Guest).await.map_err(unreadable)?;
+        answers.status.as_ref().map_err(|error| unreadable(error.clone()))?;
+        let tag = answers.whoami.about.as_ref().map(|it| it.network_tag.to_string());
         let network =
-            NetworkInfo { topic: node.topic, tag: status.network_tag.clone(), private: true };
-        let document = StatusDocument::shown(node.id, status, started.elapsed(), SystemTime::now());
+            NetworkInfo { topic: node.topic, tag: tag.unwrap_or_default(), private: true };
+        let document = StatusDocument::new(&answers, SystemTime::now()).for_guest();
         let more = format!("as {ROOT}, -v adds discovery channels, introducers and counters");
-        print(&document.with_page(Some(node.http)), &network, (args.json, ctx.is_verbose), &more)?;
+        print(&document.with_page(local.http()), &network, (args.json, ctx.is_verbose), &more)?;
         return Ok(Exit::Ok);
     }
     let settings = AskSettings::of_status(&args, &local)?;
-    // A node reports its paths only to a caller with a key from its data directory.
-    let owners_key = || local.operator_key().ok()?.filter(|_| args.node.is_none());
-    let key = settings.key.clone().or_else(owners_key);
-    let endpoint = ctx.endpoint(settings.relay.clone(), key).await?;
-    ctx.locate(&endpoint, &settings.network, &settings.nodes);
-    let client =
-        Client::new(endpoint).with_network(settings.network.clone()).with_timeout(settings.timeout);
-    let answers =
-        ask_first(&settings.nodes, |node| ask(client.clone(), node, ctx.is_verbose)).await?;
+    let client = client(&settings, args.node.is_none(), ctx).await?.with_timeout(settings.timeout);
+    let extent = if ctx.is_verbose { Extent::Names } else { Extent::Introducers };
+    let answers = ask_first(&settings.nodes, |node| ask(client.clone(), node, extent)).await?;
     let local = Some(local).filter(|it| it.addr().is_some_and(|addr| addr.id == answers.node_id));
     let document = StatusDocument::new(&answers, SystemTime::now());
     let document = document.with_page(local.and_then(|it| it.http()));
@@ -68,6 +75,26 @@ pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> 
         hint(error.kind.as_str()).into_iter().for_each(stderr::hint);
     }
     Ok(Exit::Ok)
+}
+
+/// Returns a client for the nodes of `settings`. If that is this machine's node by default, it uses
+/// the socket.
+async fn client(settings: &AskSettings, is_default: bool, ctx: &CommandContext) -> Result<Client> {
+    let local = ctx.local();
+    let is_local =
+        matches!(&settings.nodes[..], [only] if Some(only.id) == local.addr().map(|it| it.id));
+    if is_default
+        && is_local
+        && let Some(client) = local.client(settings.network.clone()).await
+    {
+        return Ok(client);
+    }
+    // A node reports its paths only to a caller with a key from its data directory.
+    let owners_key = || if is_default { local.operator_key().ok()? } else { None };
+    let key = settings.key.clone().or_else(owners_key);
+    let endpoint = ctx.endpoint(settings.relay.clone(), key).await?;
+    ctx.locate(&endpoint, &settings.network, &settings.nodes);
+    Ok(Client::new(endpoint).with_network(settings.network.clone()))
 }
 
 /// Prints the document. After a summary, `more` says how to see the rest.
@@ -96,7 +123,7 @@ fn print(
 }
 
 /// Queries a node. Only a failed `whoami` is an error, since a non-member still gets that response.
-async fn ask(client: Client, node: EndpointAddr, wants_names: bool) -> Result<Answers, AskError> {
+async fn ask(client: Client, node: EndpointAddr, extent: Extent) -> Result<Answers, AskError> {
     let session = client.connect(node.clone()).await?;
     let mut whoami = session.whoami().await?;
     let own = whoami.about.iter_mut().map(|about| &mut about.announcement);
@@ -105,10 +132,10 @@ async fn ask(client: Client, node: EndpointAddr, wants_names: bool) -> Result<An
     }
     let status = session.status().await;
     let introducers = match &status {
-        Ok(_) => Some(session.introducers().await),
-        Err(_) => None,
+        Ok(_) if extent != Extent::Guest => Some(session.introducers().await),
+        _ => None,
     };
-    let wants_names = wants_names && status.is_ok();
+    let wants_names = extent == Extent::Names && status.is_ok();
     let names = if wants_names { names_of_peers(&client, node).await } else { BTreeMap::new() };
     Ok(Answers {
         node_id: session.remote_id(),

@@ -4,11 +4,11 @@ use std::{
     collections::BTreeMap,
     io::{self, Write},
     net::SocketAddr,
-    time::{Duration, SystemTime},
+    time::SystemTime,
 };
 
 use id_client::{
-    AskError, PathKind, Route, Whoami,
+    AskError, Route, Whoami,
     id_proto::{
         IntroducersReport, SignedAnnouncement, StatusReport, iroh_base::PublicKey, tag_list,
     },
@@ -16,7 +16,7 @@ use id_client::{
 use serde::Serialize;
 
 use id_discovery::Standing;
-use id_node::{settings::named_like_settings, shown};
+use id_node::settings::named_like_settings;
 use id_render::{
     Tool, json,
     model::{FORMAT_VERSION, NetworkInfo, addr_text, generated_at, thousandths},
@@ -129,59 +129,15 @@ impl StatusDocument {
         }
     }
 
-    /// Returns the document for what the node's HTTP server has shown, in a response that took `rtt`.
-    pub(crate) fn shown(
-        node_id: PublicKey,
-        shown: shown::Status,
-        rtt: Duration,
-        now: SystemTime,
-    ) -> Self {
-        let status = Status {
-            standing: shown.standing(),
-            uptime_secs: shown.uptime_secs,
-            table_size: shown.table_size,
-            isolated: shown.isolated,
-            neighbours: None,
-            n_neighbours: shown.n_neighbours,
-            introducers: None,
-            channels: BTreeMap::new(),
-            counters: shown.counters.into_iter().collect(),
-        };
-        let shown::Status {
-            name,
-            agent,
-            network_tag,
-            features,
-            blob_count,
-            timestamp_secs,
-            addrs,
-            tags,
-            ..
-        } = shown;
-        Self {
-            format_version: FORMAT_VERSION,
-            generated_at: generated_at(now),
-            tool: TOOL,
-            node_id: node_id.to_string(),
-            path: PathKind::Direct.as_str(),
-            rtt_ms: thousandths(rtt.as_secs_f64() * 1e3),
-            protocol_versions: shown.protocol_versions,
-            about: Some(About {
-                name,
-                agent,
-                network_tag,
-                features,
-                blob_count,
-                timestamp_secs,
-                addrs,
-                tags,
-            }),
-            status: Some(status),
-            error: None,
-            error_message: None,
-            names: BTreeMap::new(),
-            http: None,
+    /// Adapts the document to a guest's report, which has the number of neighbours in place of their
+    /// ids. Its counter `joining` only serves the verdict on a list.
+    pub(crate) fn for_guest(mut self) -> Self {
+        if let Some(status) = &mut self.status {
+            status.neighbours = None;
+            status.n_neighbours = status.counters.remove("neighbours").unwrap_or(0) as usize;
+            status.counters.remove("joining");
         }
+        self
     }
 
     /// Adds the address of the node's page to the text.

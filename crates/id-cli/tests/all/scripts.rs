@@ -1,15 +1,14 @@
 //! What a script or a monitoring agent gets from `peers`, also as a user without the secret.
 
-use std::{collections::BTreeSet, fs};
+use std::collections::BTreeSet;
 
+use id_client::local::socket::Audience;
 use id_discovery::{AnnounceAddrs, daemon::data_dir::RuntimeFile};
-use id_node::{
-    NodeConfig,
-    http::{HostNames, HttpServer},
-};
+use id_node::NodeConfig;
 use id_proto::Network;
 use serde_json::{Value, json};
-use tokio::{net::TcpListener, time::timeout};
+use tempfile::TempDir;
+use tokio::time::timeout;
 
 use crate::{
     nodes::{LIMIT, Nodes, spawn},
@@ -39,20 +38,29 @@ async fn fleet() -> Nodes {
     nodes
 }
 
-async fn serve_http(nodes: &Nodes, index: usize) -> HttpServer {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    nodes.nodes[index].serve_http(listener, HostNames::default()).unwrap()
+/// The runtime directory of the first node, which is all that another user sees of it.
+struct Published {
+    dir: TempDir,
+    _socket: Box<dyn Send + Sync>,
 }
 
-/// Runs `id-cli` as a user who sees only the first node's `node.json`, which names `http`.
-fn as_other_user(nodes: &Nodes, http: Option<&HttpServer>, args: &[&str]) -> Ended {
-    let home = tempfile::tempdir().unwrap();
-    let runtime = RuntimeFile::read(&nodes.home.path().join("share/id-node")).unwrap().unwrap();
-    let runtime = RuntimeFile { http: http.map(HttpServer::addr), ..runtime };
-    fs::write(home.path().join("node.json"), runtime.to_json()).unwrap();
-    let mut command = id_cli(home.path(), args);
-    command.env("ID_CLI_DATA_DIR", home.path());
-    support::run(command)
+impl Published {
+    /// Lets the node at `index` listen there.
+    fn new(nodes: &Nodes, index: usize, has_http: bool) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let runtime = RuntimeFile::read(&nodes.home.path().join("share/id-node")).unwrap().unwrap();
+        // Nobody connects to it.
+        let http = has_http.then(|| "127.0.0.1:1".parse().unwrap());
+        RuntimeFile { http, ..runtime }.publish(dir.path()).unwrap();
+        let _socket = nodes.nodes[index].serve_socket(dir.path(), Audience::Guests).unwrap();
+        Self { dir, _socket }
+    }
+
+    fn id_cli(&self, args: &[&str]) -> Ended {
+        let mut command = id_cli(self.dir.path(), args);
+        command.env("ID_CLI_DATA_DIR", self.dir.path());
+        support::run(command)
+    }
 }
 
 /// Removes what depends on the time or on the way to the node.
@@ -77,8 +85,8 @@ fn lasting(mut document: Value) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn user_without_the_secret_gets_the_owners_list() {
     let nodes = fleet().await;
-    let http = serve_http(&nodes, 0).await;
-    let other = |args: &[&str]| as_other_user(&nodes, Some(&http), args);
+    let published = Published::new(&nodes, 0, true);
+    let other = |args: &[&str]| published.id_cli(args);
     let shown = other(&["peers", "--json", "--local"]);
     assert_eq!((shown.code, &*shown.err), (Some(0), ""));
     assert_eq!(lasting(shown.out.parse().unwrap()), lasting(nodes.json(&["--depth", "0"])));
@@ -97,26 +105,46 @@ async fn user_without_the_secret_gets_the_owners_list() {
     let status: Value = other(&["status", "--json"]).out.parse().unwrap();
     let seen = ["/about/name", "/status/table_size", "/status/neighbours", "/status/channels"];
     assert_eq!(json!(seen.map(|it| status.pointer(it))), json!(["node 0", 2, null, {}]));
+    assert_eq!(status["status"]["counters"], json!({"reachable": 2, "gone": 1}));
     nodes.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn user_without_the_secret_cannot_dial_or_be_deceived() {
     let nodes = fleet().await;
-    let (http, impostor) = (serve_http(&nodes, 0).await, serve_http(&nodes, 1).await);
+    let [published, without_http, impostor] =
+        [(0, true), (0, false), (1, true)].map(|(index, http)| Published::new(&nodes, index, http));
     let assert_refused = |ended: Ended, code, says: &str| {
         assert_eq!((ended.code, &*ended.out), (Some(code), ""), "{}", ended.err);
         assert!(ended.err.contains(says), "{}", ended.err);
     };
     for option in ["--depth=1", "--check", "--probe", "--gossip", "--status=failed"] {
-        let ended = as_other_user(&nodes, Some(&http), &["peers", "--json", option]);
+        let ended = published.id_cli(&["peers", "--json", option]);
         assert_refused(ended, 2, "needs the secret of `office`");
     }
     for command in ["peers", "status"] {
-        assert_refused(as_other_user(&nodes, None, &[command]), 2, "serves no HTTP");
-        let ended = as_other_user(&nodes, Some(&impostor), &[command]);
-        assert_refused(ended, 5, "lacks the node's signature");
+        assert_refused(without_http.id_cli(&[command]), 2, "serves no HTTP");
+        let ended = impostor.id_cli(&[command]);
+        assert_refused(ended, 5, "another node listens there");
     }
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn owner_gets_the_status_through_the_socket_or_else_by_dialling() {
+    let nodes = fleet().await;
+    let dials = || {
+        let mut command = id_cli(nodes.home.path(), ["status", "--json", "--no-relay"]);
+        command.env("RUST_LOG", "iroh::endpoint=debug");
+        let ended = support::run(command);
+        let status: Value = ended.out.parse().unwrap();
+        assert!(status["status"]["neighbours"].is_array(), "{status}");
+        ended.err.contains(&nodes.nodes[0].id().fmt_short().to_string())
+    };
+    let socket = nodes.nodes[0].serve_socket(nodes.data_dir.path(), Audience::Owner).unwrap();
+    assert!(!dials());
+    drop(socket);
+    assert!(dials());
     nodes.stop().await;
 }
 

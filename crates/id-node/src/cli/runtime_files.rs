@@ -1,10 +1,11 @@
-//! The files by which local programs find the running node.
+//! The files by which local programs find the running node, and its sockets.
 
-use std::{io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use id_client::local::socket::Audience;
 use id_discovery::{DataDir, DataDirError, daemon::data_dir::RuntimeFile};
-use tokio::{task::spawn_blocking, time::sleep};
-use tracing::warn;
+use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
+use tracing::{info, warn};
 
 use super::{
     Settings,
@@ -24,6 +25,7 @@ pub(crate) struct RuntimeFiles<'a> {
     /// The settings, until they are written.
     settings: Option<String>,
     is_written: bool,
+    _sockets: Vec<Box<dyn Send + Sync>>,
 }
 
 impl<'a> RuntimeFiles<'a> {
@@ -35,7 +37,9 @@ impl<'a> RuntimeFiles<'a> {
         settings: &Settings,
     ) -> anyhow::Result<Self> {
         let settings = Some(Report::to_record(settings, Outcome::default()));
-        let mut files = Self { dir, http, settings, is_written: false };
+        // The sockets come first, so that whoever finds `node.json` finds them too.
+        let _sockets = serve_sockets(dir, node, http.is_some());
+        let mut files = Self { dir, http, settings, is_written: false, _sockets };
         match spawn_blocking(files.writing(node)).await?.inspect(|()| files.on_written()) {
             Err(DataDirError::Io { why, .. })
                 if matches!(why.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
@@ -91,15 +95,40 @@ impl<'a> RuntimeFiles<'a> {
     }
 }
 
-/// Publishes the node's address to other local users, in the service manager's runtime directory.
+/// Serves the owner's socket, and that of other users if the node shows them its page. The node
+/// runs without either.
+fn serve_sockets(dir: &DataDir, node: &Node, has_http: bool) -> Vec<Box<dyn Send + Sync>> {
+    let mut sockets = Vec::new();
+    match node.serve_socket(dir.path(), Audience::Owner) {
+        Ok(socket) => sockets.push(socket),
+        Err(error) => {
+            info!(%error, "no socket in the data directory: local programs dial the node")
+        }
+    }
+    if has_http && let Some(dir) = public_dir() {
+        let runtime = Handle::current();
+        let serve = || {
+            let _context = runtime.enter();
+            node.serve_socket(&dir, Audience::Guests)
+        };
+        match super::owner::as_started(serve) {
+            Ok(socket) => sockets.push(socket),
+            Err(error) => warn!(%error, "can't open the socket for other local users"),
+        }
+    }
+    sockets
+}
+
+/// Publishes the node's address to other local users.
 fn publish(runtime: &RuntimeFile) {
-    let Some(dirs) = std::env::var_os("RUNTIME_DIRECTORY").filter(|dirs| !dirs.is_empty()) else {
-        return;
-    };
-    let published = std::env::split_paths(&dirs)
-        .next()
-        .map(|dir| super::owner::as_started(|| runtime.publish(&dir)));
+    let published = public_dir().map(|dir| super::owner::as_started(|| runtime.publish(&dir)));
     if let Some(Err(error)) = published {
         warn!(%error, "can't publish the node's address to other local users");
     }
+}
+
+/// Returns the service manager's runtime directory, which all local users can read.
+fn public_dir() -> Option<PathBuf> {
+    let dirs = std::env::var_os("RUNTIME_DIRECTORY").filter(|dirs| !dirs.is_empty())?;
+    std::env::split_paths(&dirs).next()
 }

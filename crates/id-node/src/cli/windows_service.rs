@@ -6,7 +6,7 @@ mod install;
 mod log;
 mod run;
 pub(crate) mod status;
-mod win32;
+pub(crate) mod win32;
 
 use std::{env, process::ExitCode};
 

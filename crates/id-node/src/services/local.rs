@@ -7,7 +7,7 @@ use id_proto::{
     iroh_base::{PublicKey, TransportAddr},
     services::{
         Offer, ServiceName,
-        wire::{Credential, Listed, Refusal, Request, Response},
+        wire::{Credential, Refusal, Request, Response},
     },
 };
 use iroh::{
@@ -27,7 +27,6 @@ use super::{
     lock,
     stream::{QuicStream, write_message},
 };
-use crate::shown::Services;
 
 /// Timeout for the handshake and for receiving the request. Origin: it equals the timeout of other
 /// requests.
@@ -141,7 +140,7 @@ impl Handler {
         request: &Request,
     ) -> Result<Option<Upstream>> {
         match request {
-            Request::List => self.list(output).await?,
+            Request::List => self.shared.list(output).await?,
             Request::Connect { member, service } => {
                 return self.connect(member, service).await.map(Some);
             }
@@ -155,17 +154,6 @@ impl Handler {
             _ => bail!("unsupported request"),
         }
         Ok(None)
-    }
-
-    async fn list(&self, output: &mut Output<'_>) -> Result<()> {
-        self.shared.await_hosts().await;
-        let Services { instances, unchecked, doubt } = self.shared.listing();
-        for (instance, reason) in instances {
-            let is_unchecked = unchecked.contains(&(instance.node, instance.offer.name.clone()));
-            let listed = Listed::from(instance).with_reason(reason);
-            write_message(output, &(listed, is_unchecked)).await?;
-        }
-        doubt.map_or(Ok(()), |doubt| bail!(doubt))
     }
 
     async fn connect(&self, member: &str, service: &ServiceName) -> Result<Upstream> {

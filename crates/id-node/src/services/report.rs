@@ -2,26 +2,30 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
+use id_client::Standing;
 use id_proto::{
     PeerState, SignedAnnouncement,
-    services::{Offer, ServiceName, wire::Instance},
+    services::{
+        Offer, ServiceName,
+        wire::{Instance, Listed, Response},
+    },
 };
 use iroh_metrics::Registry;
-use tokio::time::sleep;
+use tokio::{io::AsyncWrite, time::sleep};
 
-use super::{JOIN_POLL, Shared, census::Census, metrics::ServiceMetrics};
-use crate::shown::Services;
+use super::{JOIN_POLL, Shared, census::Census, metrics::ServiceMetrics, stream::write_message};
 
 /// How long a listing waits for the missing hosts of services. Origin: `id-cli peers` waits as long
 /// by default, and a node usually gives up on a missing peer after 10 s.
 const LIST_WAIT: Duration = Duration::from_secs(15);
 
-/// The HTTP server's handle to the services, which does not keep them alive.
+/// The servers' handle to the services, which does not keep them alive.
 #[derive(Debug, Clone)]
 pub(crate) struct Reporter(pub(super) Weak<Shared>);
 
@@ -42,17 +46,14 @@ impl Reporter {
         self.0.upgrade().map(|shared| shared.registry.borrow().errors()).unwrap_or_default()
     }
 
-    /// See [`Shared::await_hosts`].
-    pub(crate) async fn await_hosts(&self) {
-        if let Some(shared) = self.0.upgrade() {
-            shared.await_hosts().await;
-        }
-    }
-
-    /// See [`Shared::listing`].
-    pub(crate) fn listing(&self) -> Services {
-        let doubt = Some("this machine's node is shutting down".to_owned());
-        self.0.upgrade().map_or(Services { doubt, ..Services::default() }, |it| it.listing())
+    /// Sends the whole response to a `List` request.
+    pub(crate) async fn send_list(&self, output: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        let Some(shared) = self.0.upgrade() else { return Ok(()) };
+        let last = match shared.list(output).await {
+            Ok(()) => Response::Done,
+            Err(error) => Response::Error(format!("{error:#}")),
+        };
+        write_message(output, &last).await
     }
 }
 
@@ -69,15 +70,22 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits for a bounded time while the node expects hosts of services.
-    pub(super) async fn await_hosts(&self) {
+    /// Sends the instances, after a bounded wait for the hosts that the node expects. Fails after
+    /// the last one if the list may be incomplete.
+    pub(super) async fn list(&self, output: &mut (impl AsyncWrite + Unpin)) -> Result<()> {
         // An incomplete list is still sent, with the reason.
         let _ = self.await_table().await;
         self.reader.responder().is_ready_within(LIST_WAIT, is_host).await;
+        let (instances, doubt) = self.listing();
+        for instance in instances {
+            write_message(output, &instance).await?;
+        }
+        doubt.map_or(Ok(()), |standing| bail!("this machine's node is {standing}"))
     }
 
-    /// Returns the instances that the node knows now.
-    pub(super) fn listing(&self) -> Services {
+    /// Returns the instances that the node knows now, each with whether it has no health check, and
+    /// the node's standing if there may be more.
+    fn listing(&self) -> (Vec<(Listed, bool)>, Option<Standing>) {
         let (directory, mut errors) = (self.directory(), self.registry.borrow().errors());
         let with_reason = |(instance, host): (Instance, _)| {
             let reason = match host {
@@ -93,16 +101,11 @@ impl Shared {
                 PeerState::OutOfReach => Some("its host is out of reach".to_owned()),
                 _ => None,
             };
-            (instance, reason)
+            let is_unchecked = directory.is_unchecked(instance.node, &instance.offer.name);
+            (Listed::from(instance).with_reason(reason), is_unchecked)
         };
         let doubt = self.reader.responder().doubt_about(&directory.view, is_host);
-        let instances: Vec<_> = directory.instances().map(with_reason).collect();
-        let keys = instances.iter().map(|(it, _)| (it.node, it.offer.name.clone()));
-        Services {
-            unchecked: keys.filter(|(host, name)| directory.is_unchecked(*host, name)).collect(),
-            instances,
-            doubt: doubt.map(|standing| format!("this machine's node is {standing}")),
-        }
+        (directory.instances().map(with_reason).collect(), doubt)
     }
 }
 

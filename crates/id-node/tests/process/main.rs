@@ -23,6 +23,7 @@ mod saved;
 mod sd_notify;
 mod settings;
 mod shutdown;
+mod socket;
 mod stalls;
 mod startup;
 mod switches;

@@ -160,8 +160,9 @@ async fn running_node_does_not_leak_its_secret() {
             let shown = fs::read_to_string(format!("/proc/{}/cmdline", node.pid())).unwrap();
             assert!(shown.contains("id-node") && !shown.contains(SECRET), "{shown}");
         }
-        for file in fs::read_dir(home.path()).unwrap() {
-            let content = fs::read(file.unwrap().path()).unwrap();
+        let files = fs::read_dir(home.path()).unwrap().map(|it| it.unwrap().path());
+        for file in files.filter(|it| !it.ends_with("node.sock")) {
+            let content = fs::read(file).unwrap();
             assert!(!content.windows(SECRET.len()).any(|part| part == SECRET.as_bytes()));
         }
         assert!(!node.startup.concat().contains(SECRET));

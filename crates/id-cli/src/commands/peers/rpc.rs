@@ -191,7 +191,7 @@ async fn lone_standing(session: &Session) -> Option<Standing> {
 
 /// Shows the routes of this machine's node in place of the crawl's routes. The crawl's connections end
 /// before hole punching, so a relayed connection says nothing about the node's path.
-fn show_routes(document: &mut Document, routes: &[PeerRoute]) {
+pub(super) fn show_routes(document: &mut Document, routes: &[PeerRoute]) {
     let routes: BTreeMap<_, _> =
         routes.iter().map(|it| (it.peer.to_string(), Route::from(*it))).collect();
     for peer in &mut document.peers {

@@ -1,10 +1,14 @@
 //! The list of this machine's node, for a user who may not read its secret.
 
-use std::{io::stdout, time::Duration};
+use std::{io::stdout, time::SystemTime};
 
 use anyhow::Result;
-use id_client::{Graph, StopReason, Verdict};
-use id_render::model::{Crawl, LimitsInfo, SourceKind, millis, thousandths};
+use futures::TryStreamExt;
+use id_client::{AskError, FailKind, Graph, MAX_ENTRIES, Network, StartNode, StopReason, Verdict};
+use id_render::{
+    Absence, Document, Extras, Header, Peer, Status,
+    model::{Alone, Crawl, LimitsInfo, NetworkInfo, SourceKind, Told, millis, thousandths},
+};
 
 use super::{Outcome, verdict, warn_of_incomplete_tags};
 use crate::{
@@ -15,7 +19,7 @@ use crate::{
     known::MAX_KNOWN,
     output::{Detail, Format, Printer, TOOL},
     settings::{OutputSettings, shows_edges},
-    shown::ShownNode,
+    shown::{ShownNode, unreadable},
     wrap,
 };
 
@@ -27,19 +31,23 @@ pub(super) async fn run(args: &PeersArgs, node: &ShownNode, ctx: &CommandContext
     let (output, time) = (OutputSettings::new(args), args.crawl.timeout);
     let has_edges = shows_edges(output.format, args.edges)?;
     let mut wait = TableWait::new(time, output.progress.shows_progress());
-    let time_left = |wait: &TableWait| -> Duration { time.saturating_sub(wait.started.elapsed()) };
-    let (listing, verdict) = loop {
-        let listing = node.peers(time_left(&wait)).await?;
-        let verdict = match listing.doubt() {
-            Some(state) => Verdict::Doubtful(node.status(time_left(&wait)).await?.explain(state)),
-            None => Verdict::Complete,
+    let client = node.client().await?.with_timeout(time);
+    let mut start = StartNode::query(&client, node.addr.clone()).await;
+    wait.until_filled(&mut start).await;
+    let read = async {
+        let session = match (start.session(), start.verdict()) {
+            (Some(session), _) => session,
+            (None, Verdict::Failed(error)) => return Err(error),
+            (None, verdict) => return Err(AskError::new(FailKind::Lost, verdict)),
         };
-        if !wait.retries(&verdict, None).await {
-            break (listing, verdict);
-        }
+        let entries: Vec<_> = client.list_peers_over(session, MAX_ENTRIES).try_collect().await?;
+        let (states, paths) = (session.states().await?, session.peer_paths().await?);
+        Ok((entries, states, paths, session.peer_routes(None).await?))
     };
+    let (mut entries, states, paths, routes) = read.await.map_err(unreadable)?;
+    let verdict = start.confirm().await;
     let max_peers = if args.limits_peers() { args.crawl.max_peers.get() } else { MAX_KNOWN };
-    let stopped_by = (listing.n_peers() > max_peers).then_some(StopReason::MaxPeers);
+    let stopped_by = (entries.len() > max_peers).then_some(StopReason::MaxPeers);
     let crawl = Crawl {
         source: SourceKind::Rpc,
         depth: Some(0),
@@ -52,8 +60,37 @@ pub(super) async fn run(args: &PeersArgs, node: &ShownNode, ctx: &CommandContext
             concurrency: 1,
         },
     };
-    let (mut document, mut extras) =
-        listing.into_document(TOOL, &node.id.to_string(), crawl, output.format == Format::Table);
+    let (own, n_others) = (node.addr.id, entries.len().saturating_sub(1));
+    entries.sort_by_key(|it| (it.announcement.node_id != own, it.announcement.node_id));
+    entries.truncate(max_peers);
+    let mut header = Header::new(TOOL, &Network::public(), SystemTime::now());
+    let tag = entries.first().map(|it| it.announcement.network_tag.to_string()).unwrap_or_default();
+    header.network = NetworkInfo { topic: node.topic.clone(), tag, private: true };
+    let alone =
+        Alone { known: entries.len().saturating_sub(1), asked: 0, failed: 0, is_barren: false };
+    let told = Told { peers: n_others as u64, alone: Some(alone) };
+    entries.sort_by_key(|it| it.announcement.node_id);
+    let peers = entries.iter().map(|entry| {
+        let is_own = entry.announcement.node_id == own;
+        Peer {
+            age_secs: Some(thousandths(entry.age.as_secs_f64())),
+            answered_dial_age_secs: entry.verified_age.map(|it| thousandths(it.as_secs_f64())),
+            status: if is_own { Status::Answered } else { Status::NotAsked },
+            attempts: is_own.into(),
+            depth: Some((!is_own).into()),
+            via: if is_own { Vec::new() } else { vec![own.to_string()] },
+            told: is_own.then_some(told),
+            ..Peer::announced(&entry.announcement)
+        }
+    });
+    let mut document = Document::new(header, crawl, peers.collect(), None);
+    let mut extras = Extras::of_announcements(entries.iter().map(|it| &it.announcement));
+    extras.absence = Some(Absence::of(states, SystemTime::now()).beside(&document));
+    extras.own = Some(own.to_string());
+    extras.choose_ips(&document, &paths);
+    if output.format == Format::Table {
+        super::rpc::show_routes(&mut document, &routes);
+    }
     extras.apply_verdict(&mut document, &verdict);
     document.graph = has_edges.then(|| {
         let peers = || document.peers.iter().zip(0..);

@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use id_client::id_proto::services::{
-    Health,
-    wire::{Instance, Request},
-};
+use id_client::id_proto::services::{Health, wire::Instance};
 use id_render::sanitize;
 use tokio::time::timeout;
 
-use super::{Call, items};
+use super::{Listing, listing};
 use crate::{cli::LocalArgs, context::CommandContext, exit::CliError, output::services::Item};
 
 /// Timeout of the listing. Origin: it takes milliseconds, unless the node awaits other hosts.
@@ -23,9 +20,9 @@ pub(super) async fn with_cause(
     ctx: &CommandContext,
     local: &LocalArgs,
 ) -> CliError {
-    let list = async { Call::start(ctx, local, "services", Request::List).await?.listing().await };
-    let Ok(Ok(listing)) = timeout(TIMEOUT, list).await else { return error };
-    let mut items = items(&listing);
+    let Ok(Ok(Listing { mut items, .. })) = timeout(TIMEOUT, listing(ctx, local)).await else {
+        return error;
+    };
     items.retain(|it| is_it(&it.instance) && it.instance.offer.health == Health::Up);
     if items.is_empty() || items.iter().any(|it| !it.is_unchecked) {
         return error;

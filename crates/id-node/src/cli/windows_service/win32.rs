@@ -10,6 +10,7 @@ use std::{
     ptr::null_mut,
 };
 
+use tokio::net::windows::named_pipe::{NamedPipeServer, ServerOptions};
 use windows_sys::Win32::{
     Foundation::{ERROR_SUCCESS, LocalFree},
     Security::{
@@ -18,7 +19,7 @@ use windows_sys::Win32::{
             SetNamedSecurityInfoW,
         },
         DACL_SECURITY_INFORMATION, GetSecurityDescriptorDacl, PROTECTED_DACL_SECURITY_INFORMATION,
-        PSECURITY_DESCRIPTOR,
+        PSECURITY_DESCRIPTOR, SECURITY_ATTRIBUTES,
     },
     System::Console::{STD_HANDLE, SetStdHandle},
 };
@@ -84,6 +85,22 @@ pub(super) fn set_dacl(dir: &Path, sddl: &str) -> io::Result<()> {
         ERROR_SUCCESS => Ok(()),
         code => Err(io::Error::from_raw_os_error(code.cast_signed())),
     }
+}
+
+/// Creates an instance of a named pipe, with the access control list of `sddl`.
+pub(crate) fn create_pipe(
+    options: &ServerOptions,
+    name: &Path,
+    sddl: &str,
+) -> io::Result<NamedPipeServer> {
+    let descriptor = Descriptor::parse(sddl)?;
+    let mut attributes = SECURITY_ATTRIBUTES {
+        nLength: size_of::<SECURITY_ATTRIBUTES>() as u32,
+        lpSecurityDescriptor: descriptor.0,
+        bInheritHandle: 0,
+    };
+    // SAFETY: the attributes and their descriptor are valid, and outlive the call.
+    unsafe { options.create_with_security_attributes_raw(name, (&raw mut attributes).cast()) }
 }
 
 /// Redirects a standard stream to `file`, which must stay open until the stream is redirected again.

@@ -48,10 +48,11 @@ pub(crate) fn services(world: &mut World) -> Result<Finding> {
     let [serve_dns, address, instances] = manual::DNS.commands()?;
     laptop.expect(&serve_dns, 0, &["dns: restart the node"])?;
 
-    // Another user sees only the file that a system service publishes in /run.
+    // Another user sees only what a system service publishes in /run.
     let user = Machine { name: "user", ..laptop };
     let list = format!("mount -n --bind ../laptop/run /run && {export} && {as_user}");
-    let service = "RUNTIME_DIRECTORY=\"$HOME/run/id-node\" id-node --config id-node.toml";
+    // The absolute path may be too long for a socket.
+    let service = "RUNTIME_DIRECTORY=run/id-node id-node --config id-node.toml";
     client.stop(Signal::SIGTERM)?;
     laptop.run("mkdir -p run/id-node && touch id-node.toml")?;
     let client = laptop.start_node(service)?;

@@ -44,6 +44,14 @@ as_user id-cli peers --json | grep -q '"topic": "office"'; is "and read its list
 as_user id-cli status | grep -q '^name: before$'; is "and its status" $?
 as_user id-cli peers --depth 1 > /stage/out/user 2>&1; [ $? = 2 ] && grep -q "needs the secret" /stage/out/user
 is "but dial nobody" $?
+as_user id-cli services > /dev/null; is "they list its services" $?
+test -S /var/lib/id-node/node.sock && test -S /run/id-node/guest.sock; is "it has both sockets" $?
+! as_user test -w /var/lib/id-node/node.sock; is "of which other users cannot reach the owner's" $?
+! as_user touch /run/id-node/impostor; is "nor replace their own" $?
+# A network namespace has no way to the node's ports.
+unshare --net id-cli status --json | grep -q '"introducers": {'; is "root reads it without a network" $?
+unshare --net setpriv --reuid 65534 --regid 65534 --clear-groups env HOME=/tmp id-cli status | grep -q '^name: before$'
+is "and so do other users" $?
 
 sed -i s/before/after/ /etc/id-node/id-node.toml
 systemctl reload id-node; is "it reloads" $?
@@ -103,6 +111,10 @@ own init copy --no-start --service ssh=22
 is "a user's stopped copy isn't changed in its place" $?
 own config show | grep -q "Warning.*/var/lib/id-node"; is "nor shown as the node" $?
 id-node config set http=127.0.0.1:443 2>&1 | grep -q 'only root'; is "it warns of a privileged port" $?
+id-node config unset http
+id-node config set http=off
+systemctl restart id-node
+as_user id-cli peers; [ $? = 2 ] && test ! -e /run/id-node/guest.sock; is "other users get nothing without HTTP" $?
 id-node config unset http
 echo 'nmae = 1' > /etc/id-node/id-node.toml
 systemctl reload id-node
