@@ -35,13 +35,14 @@
 //!   request. Signatures in long responses are verified on tokio's blocking threads, up to one page
 //!   per core at a time. In browsers, they are verified on the web page's thread.
 //! - An announcement is accepted only with a valid signature, the expected network tag and a
-//!   plausible timestamp. See [`RejectReason`].
+//!   plausible timestamp. See [`RejectReason`]. This machine's node has verified the signatures that
+//!   it sends through its socket, so they are not verified again.
 //! - A length claimed by a peer never determines an allocation. See [`frame`].
 //! - Announced addresses in local networks are dialled only as [`AddressPolicy`] allows.
 //! - [`Target`] never reports an incomplete list as complete. See [`Verdict`].
 //! - A peer's failure is recorded in the report, and never fails the crawl.
 //! - Nothing is printed, and no file is written. Only [`Target::local`] reads a node's files.
-#![forbid(unsafe_code)]
+#![cfg_attr(not(windows), forbid(unsafe_code))]
 
 mod address_policy;
 mod appraisal;

@@ -87,12 +87,17 @@ pub(super) async fn read_request(
         Ok(Err(error)) => return Err(malformed(error)),
         Err(_) => return Err(malformed("timed out reading the request")),
     };
-    MetaRequest::decode(&bytes).map_err(|error| match error {
+    MetaRequest::decode(&bytes).map_err(undecodable)
+}
+
+/// Returns the response to a request that cannot be decoded.
+pub(super) fn undecodable(error: DecodeError) -> MetaResponse {
+    match error {
         DecodeError::UnknownVersion { number } => {
             MetaResponse::error(ErrorCode::Unsupported, format_args!("unknown request {number}"))
         }
         error => malformed(error),
-    })
+    }
 }
 
 /// Returns whether a request may be served from 0-RTT data.
@@ -122,9 +127,20 @@ async fn dispatch(
     (send, recv): Stream,
 ) -> Result<(), SendError> {
     let proof = request.proof().copied();
+    route((caller, ip), networks, callers, proof, request.with_remote_channels(recv, send)).await
+}
+
+/// Passes a request to its handler. `proof` is the request's own.
+pub(super) async fn route(
+    (caller, ip): (PublicKey, Option<IpAddr>),
+    networks: &Networks,
+    callers: &Callers,
+    proof: Option<id_proto::MembershipProof>,
+    message: Message,
+) -> Result<(), SendError> {
     let node = networks.responder_for(&caller, proof.as_ref());
     let secrets = KeyringCall { networks, callers, caller };
-    match (request.with_remote_channels(recv, send), node) {
+    match (message, node) {
         (Message::Keyring(call), _) => secrets.keyring(&call.inner, call.tx).await,
         (Message::ChangeSecrets(call), _) => secrets.change_secrets(call.inner, call.tx).await,
         (Message::Sync(call), _) => secrets.sync(&call.inner, call.tx).await,
