@@ -30,6 +30,33 @@ pub enum PeerEvent {
 }
 
 impl PeerEvent {
+    /// Returns the stable lower-case name.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Up(_) => "up",
+            Self::Changed(_) => "changed",
+            Self::Suspect(_) => "suspect",
+            Self::Back(_) => "back",
+            Self::Left(_) => "left",
+            Self::Lost(_) => "lost",
+            Self::Missed(_) => "missed",
+            Self::Unreachable(_) => "unreachable",
+        }
+    }
+
+    /// Returns the event about `peer` that has this [name](Self::name), if there is one.
+    pub fn from_name(name: &str, peer: Peer) -> Option<Self> {
+        Some(match name {
+            "up" => Self::Up(peer),
+            "changed" => Self::Changed(peer),
+            "suspect" => Self::Suspect(peer),
+            "back" => Self::Back(peer),
+            "left" => Self::Left(peer),
+            "lost" => Self::Lost(peer),
+            _ => return None,
+        })
+    }
+
     /// Returns the peer that the event is about.
     pub fn peer(&self) -> Option<&Peer> {
         match self {

@@ -56,6 +56,8 @@ mod tags;
 #[cfg(feature = "service")]
 mod tags_request;
 mod ticket;
+#[cfg(feature = "service")]
+mod watch;
 mod watchers;
 mod wire;
 
@@ -120,6 +122,8 @@ pub use tags::{TagError, Tags};
 #[cfg(feature = "service")]
 pub use tags_request::TagsRequest;
 pub use ticket::{INVISIBLE, Invitation, PeerRef, Ticket};
+#[cfg(feature = "service")]
+pub use watch::{WatchItem, WatchRequest};
 pub use watchers::{IdPrefix, Watchers};
 
 /// Runs the README's example as a doctest.

@@ -25,6 +25,7 @@ use crate::{
     roster::{BucketDigests, Summary},
     snapshot::SnapshotRequest,
     tags_request::TagsRequest,
+    watch::WatchRequest,
     wire,
 };
 
@@ -146,6 +147,9 @@ service! {
         /// Reports that the caller yields to another node with its key. The response is one empty
         /// page.
         Beacon(BeaconRequest) => oneshot,
+        /// Requests the peer list and all its later changes, in pages of
+        /// [`WatchItem`](crate::WatchItem)s.
+        Watch(WatchRequest) => mpsc,
     }
 }
 

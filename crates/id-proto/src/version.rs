@@ -46,7 +46,7 @@ pub enum ProtocolVersion {
     V13 = 13,
     /// Adds `Snapshot`.
     V14 = 14,
-    /// Adds `Beacon`.
+    /// Adds `Beacon` and `Watch`.
     V15 = 15,
 }
 
@@ -135,6 +135,7 @@ pub const REGISTRY: &[WireEnum] = &[
             "ListAllPeers",
             "Snapshot",
             "Beacon",
+            "Watch",
         ],
     },
     WireEnum {
@@ -179,4 +180,5 @@ pub const REGISTRY: &[WireEnum] = &[
     },
     WireEnum { name: "SyncItem", variants: &["Header", "Record", "Keyring"] },
     WireEnum { name: "SnapshotItem", variants: &["Held", "Age", "Status", "State"] },
+    WireEnum { name: "WatchItem", variants: &["Status", "Peer", "Missed"] },
 ];

@@ -18,6 +18,8 @@ mod snapshot;
 mod tags;
 #[expect(dead_code, reason = "titles and meanings are for the document")]
 mod vectors;
+#[path = "golden/watch.rs"]
+mod watch;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -569,6 +571,7 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         list_all::CASES,
         snapshot::CASES,
         beacon::CASES,
+        watch::CASES,
     ]
     .into_iter()
     .flatten()
@@ -630,7 +633,7 @@ fn every_request_number_round_trips() {
         assert_eq!(request.encode(), bytes, "{variant}");
         numbers.insert(number);
     }
-    assert!(numbers.into_iter().eq(0..28));
+    assert!(numbers.into_iter().eq(0..29));
 }
 
 #[test]

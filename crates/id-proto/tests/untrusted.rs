@@ -127,6 +127,7 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_SNAPSHOT,
             &vectors::REQUEST_SNAPSHOT_HELD,
             &vectors::REQUEST_BEACON,
+            &vectors::REQUEST_WATCH,
         ],
     },
     Decoder {
@@ -195,6 +196,13 @@ const DECODERS: &[Decoder] = &[
             &vectors::SNAPSHOT_STATUS,
             &vectors::SNAPSHOT_STATE,
         ],
+    },
+    Decoder {
+        decode: |bytes| id_proto::WatchItem::decode(bytes).map(drop),
+        limit: MAX_RESPONSE_LEN,
+        variant_at: 0,
+        wire_enum: "WatchItem",
+        accepts: &[&vectors::WATCH_STATUS, &vectors::WATCH_PEER, &vectors::WATCH_MISSED],
     },
     Decoder {
         decode: |bytes| IntroducersReport::decode(bytes).map(drop),

@@ -14,7 +14,7 @@ use id_fuzz::{
     LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, PORTABLE_VALUE, RANGE_SUMMARY, REMEMBERED_PEERS,
     REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD,
     RUNTIME_FILE, SERVICE_DECLARATION, SERVICE_MESSAGE, SNAPSHOT_ITEM, STATUS_REPORT,
-    SYNC_RESPONSE, TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target,
+    SYNC_RESPONSE, TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target, WATCH_ITEM,
 };
 use id_node::untrusted::{mdns_answer, targets_file};
 use id_proto::{Network, iroh_base::SecretKey};
@@ -56,6 +56,9 @@ fn seeds() -> Vec<Seed> {
         &vectors::SNAPSHOT_STATE,
     ];
     seeds.extend(of(SNAPSHOT_ITEM, &items));
+    seeds.extend(of(REQUEST, &[&vectors::REQUEST_WATCH]));
+    let items = [&vectors::WATCH_STATUS, &vectors::WATCH_PEER, &vectors::WATCH_MISSED];
+    seeds.extend(of(WATCH_ITEM, &items));
     seeds.push((PORTABLE_VALUE.name, b"\x81\x80\x80\x80\x80\x00\x01\x01a\x00\x01\x07\x00".into()));
     seeds
 }

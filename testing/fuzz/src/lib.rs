@@ -127,6 +127,8 @@ pub const TAG_SET: Target =
 pub const RANGE_SUMMARY: Target = Target::new("range_summary", 16 * 13, wire::range_summary);
 /// An item of the preface of a response to `Snapshot`.
 pub const SNAPSHOT_ITEM: Target = Target::new("snapshot_item", 2048, wire::snapshot_item);
+/// An item of a response to `Watch`.
+pub const WATCH_ITEM: Target = Target::new("watch_item", 8192, wire::watch_item);
 /// A frame of HyParView or Plumtree, or a notice.
 pub const GOSSIP_FRAME: Target = Target::new("gossip_frame", 4096, gossip::frame);
 /// A value of nested types, for the decoder that 32-bit machines use in place of postcard's.
@@ -170,6 +172,7 @@ pub const TARGETS: &[Target] = &[
     TAG_SET,
     RANGE_SUMMARY,
     SNAPSHOT_ITEM,
+    WATCH_ITEM,
     GOSSIP_FRAME,
     PORTABLE_VALUE,
 ];

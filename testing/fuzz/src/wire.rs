@@ -7,7 +7,7 @@ use id_proto::{
     GossipMessage, IntroducersReport, Leave, MetaRequest, MetaResponse, NameChange, NamedBlob,
     NamedFile, PeerAnnouncement, PeerEntry, RangeSummary, SecretChange, Signed, SignedAnnouncement,
     SignedKeyring, SnapshotItem, StatedPeer, Statement, StatusReport, TagSet, Tags, Unverified,
-    UnverifiedAnnouncement, UnverifiedLeave,
+    UnverifiedAnnouncement, UnverifiedLeave, WatchItem,
     iroh_base::{SecretKey, TransportAddr},
     limits::{
         DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUTS, INTERVAL_SECS, MAX_ADDRS, MAX_AGENT_LEN,
@@ -119,6 +119,14 @@ pub(crate) fn range_summary(bytes: &[u8]) -> Outcome {
         return Refused;
     };
     assert_eq!(RangeSummary::decode(&summary.encode()), Ok(summary));
+    Understood
+}
+
+pub(crate) fn watch_item(bytes: &[u8]) -> Outcome {
+    let Ok(item) = WatchItem::decode(bytes) else {
+        return Refused;
+    };
+    assert_eq!(WatchItem::decode(&item.encode()), Ok(item));
     Understood
 }
 

@@ -10,12 +10,13 @@ mod reconcile;
 mod roster;
 mod snapshot;
 mod tags;
+mod watch;
 
 use Part::{Field, Variant, Whole};
 use data_encoding::HEXLOWER;
 
 pub(crate) use self::{
-    beacon::*, list_all::*, paths::*, reconcile::*, roster::*, snapshot::*, tags::*,
+    beacon::*, list_all::*, paths::*, reconcile::*, roster::*, snapshot::*, tags::*, watch::*,
 };
 
 /// One example of a wire type.
@@ -193,6 +194,10 @@ pub(crate) static ALL: &[&Vector] = &[
     &SNAPSHOT_STATUS,
     &SNAPSHOT_STATE,
     &REQUEST_BEACON,
+    &REQUEST_WATCH,
+    &WATCH_STATUS,
+    &WATCH_PEER,
+    &WATCH_MISSED,
 ];
 
 /// The example networks.
