@@ -25,13 +25,14 @@ use super::{
     keyrings::KeyringCall,
     listing::TableQuery,
     networks::Networks,
+    watch::watch,
 };
 
 /// Timeout for receiving a request. Origin: it allows for a few round trips over a satellite link.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for sending a page. Origin: a page of 64 KiB takes this long at 26 kbit/s.
 pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Timeout for serving a whole request. Origin: a full table takes this long at 2 Mbit/s.
+/// Timeout for serving a whole request, except `Watch`. Origin: a full table takes this long at 2 Mbit/s.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request with its response channel.
@@ -49,12 +50,14 @@ pub(super) async fn respond(
     is_fresh: impl Future<Output = bool>,
     slots: Arc<Semaphore>,
 ) {
+    // The owner of the data directory may send longer requests, because `ChangeSecrets` and
+    // `ChangeRoster` may list every member.
+    let is_owner = networks.access().list().is_owner(&caller);
+    let max_len = if is_owner { MAX_KEYRING_LEN } else { MAX_REQUEST_LEN };
+    let request = read_request(&mut recv, max_len).await;
+    let is_endless = matches!(request, Ok(MetaRequest::Watch(_)));
     let served = async {
-        // The owner of the data directory may send longer requests, because `ChangeSecrets` and
-        // `ChangeRoster` may list every member.
-        let is_owner = networks.access().list().is_owner(&caller);
-        let max_len = if is_owner { MAX_KEYRING_LEN } else { MAX_REQUEST_LEN };
-        let request = match read_request(&mut recv, max_len).await {
+        let request = match request {
             Ok(request) => request,
             Err(error) => return oneshot::Sender::from(send).send(error).await,
         };
@@ -66,7 +69,7 @@ pub(super) async fn respond(
         }
         dispatch((caller, ip), &networks, &callers, request, (send, recv)).await
     };
-    match timeout(RESPONSE_TIMEOUT, served).await {
+    match timeout(if is_endless { Duration::MAX } else { RESPONSE_TIMEOUT }, served).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => debug!(%error, caller = %caller.fmt_short(), "failed to send a response"),
         Err(_) => debug!(caller = %caller.fmt_short(), "a request timed out"),
@@ -158,6 +161,10 @@ async fn dispatch(
         }
         (Message::Snapshot(call), Some(node)) => {
             node.snapshot(caller, callers, &call.inner, &call.tx).await
+        }
+        (Message::Watch(call), Some(node)) => {
+            // Boxed, so that the futures of all other requests stay small.
+            Box::pin(watch((caller, callers), (&node, networks), &call.inner, &call.tx)).await
         }
         (Message::Reconcile(call), Some(node)) => {
             node.reconcile(caller, callers, &call.inner, &call.tx).await

@@ -67,6 +67,7 @@ pub(crate) fn responder_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) ->
         reloads: Reloads::default(),
         secrets: Arc::default(),
         operator_queue: operator::channel().0,
+        subscriptions: tokio::sync::mpsc::channel(1).0,
         routes: Routes::default(),
         max_entries: 65_536,
         max_probes: 64,

@@ -47,8 +47,9 @@ use crate::{
     rpc::{
         Responder,
         operator::{Imported, Request},
+        subscription::Subscribe,
     },
-    runtime::{EventSender, Host, events::Subscribe},
+    runtime::{EventSender, Host},
     store::data_dir::DataDir,
 };
 
@@ -216,9 +217,10 @@ impl Actor {
                     Request::Forget(peer, done) => self.on_command(Command::Forget(peer, done)).await,
                 },
                 Some(request) = sources.subscriptions.recv() => {
-                    self.publish_view(self.context.clock.now().mono);
-                    let view = self.view.borrow().clone();
-                    self.events.subscribe(request, view.visible().map(|it| view.peer(it)).collect());
+                    if request.events.is_none() {
+                        self.publish_view(self.context.clock.now().mono);
+                    }
+                    self.events.subscribe(request, self.view.borrow().clone());
                 }
                 Some(found) = sources.found.recv() => self.step(found),
                 Some(ended) = self.tasks.join_next() => self.on_task_ended(ended),

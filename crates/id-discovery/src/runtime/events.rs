@@ -3,33 +3,25 @@
 use std::{
     fmt,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use futures::{Stream, StreamExt, stream};
 use tokio::sync::{
     broadcast::{self, error::RecvError},
-    mpsc, oneshot,
+    mpsc,
 };
 
 use crate::{
-    core::{Peer, PeerEvent},
+    core::{PeerEvent, View},
     net::peer_ip::seen_from_here,
+    rpc::subscription::{Subscribe, Subscription},
 };
 
 /// Maximum number of events queued per subscriber. Origin: a guess at the joins in one second of a
 /// large network.
 const MAX_QUEUED: usize = 1024;
-
-/// A request to subscribe to events.
-pub(crate) type Subscribe = oneshot::Sender<Subscription>;
-
-/// The current peers, and the events that follow.
-#[derive(Debug)]
-pub(crate) struct Subscription {
-    peers: Vec<Peer>,
-    events: broadcast::Receiver<PeerEvent>,
-}
 
 /// A [`Stream`] of [`PeerEvent`]s, returned by [`Discovery::events`](crate::Discovery::events).
 ///
@@ -39,13 +31,14 @@ pub struct PeerEvents(Pin<Box<dyn Stream<Item = PeerEvent> + Send + Sync>>);
 
 impl PeerEvents {
     pub(crate) fn new(requests: mpsc::Sender<Subscribe>) -> Self {
-        let (request, response) = oneshot::channel();
+        let (request, response) = Subscribe::new(None);
         let unsent = requests.try_send(request).err().map(|error| error.into_inner());
         let subscribe = async move {
             if let Some(request) = unsent {
                 requests.send(request).await.ok()?;
             }
-            let Subscription { peers, events } = response.await.ok()?;
+            let Subscription { view, events, .. } = response.await.ok()?;
+            let peers: Vec<_> = view.visible().map(|it| view.peer(it)).collect();
             let current = stream::iter(peers).map(PeerEvent::Up);
             Some(current.chain(stream::unfold(
                 events,
@@ -101,21 +94,28 @@ impl EventSender {
         let _ = self.0.send(event);
     }
 
-    /// Starts a subscription whose current peers are `peers`.
-    pub(crate) fn subscribe(&self, request: Subscribe, peers: Vec<Peer>) {
-        // An error means that the stream was dropped.
-        let _ = request.send(Subscription { peers, events: self.0.subscribe() });
+    /// Starts or renews a subscription at `view`, which reflects all events that were sent.
+    pub(crate) fn subscribe(&self, request: Subscribe, view: Arc<View>) {
+        request.accept(view, &self.0);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::Arc, time::Duration};
+    use std::time::Duration;
 
     use id_proto::{Network, PeerAnnouncement, SignedAnnouncement, Source, iroh_base::SecretKey};
 
     use super::*;
-    use crate::core::membership::{Entry, Moment};
+    use crate::{
+        core::membership::{Entry, Moment},
+        rpc::synthetic::responder_of,
+    };
+
+    /// Returns a view with peer 1.
+    fn view() -> Arc<View> {
+        responder_of(entry(0).announcement.clone(), vec![entry(1)]).view.borrow().clone()
+    }
 
     fn entry(seed: u8) -> Arc<Entry> {
         let key = SecretKey::from_bytes(&[seed; 32]);
@@ -142,7 +142,7 @@ mod tests {
         let (subscribe, mut requests) = mpsc::channel(1);
         let mut events = PeerEvents::new(subscribe);
         let answering = async {
-            sender.subscribe(requests.recv().await.unwrap(), vec![entry(1).peer()]);
+            sender.subscribe(requests.recv().await.unwrap(), view());
             for _ in 0..MAX_QUEUED + 7 {
                 sender.send(PeerEvent::Changed(entry(2).peer()));
             }
@@ -162,7 +162,7 @@ mod tests {
         let (subscribe, mut requests) = mpsc::channel(1);
         let mut events = PeerEvents::new(subscribe);
         assert!(futures::poll!(std::pin::pin!(events.next())).is_pending());
-        EventSender::default().subscribe(requests.recv().await.unwrap(), vec![entry(1).peer()]);
+        EventSender::default().subscribe(requests.recv().await.unwrap(), view());
         assert!(matches!(events.next().await, Some(PeerEvent::Up(_))));
     }
 

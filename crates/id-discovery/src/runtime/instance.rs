@@ -19,12 +19,12 @@ pub(crate) use self::start::StartOptions;
 use super::{
     actor::{Command, ServedSecrets},
     error::NobodyMet,
-    events::{PeerEvents, Subscribe},
+    events::PeerEvents,
 };
 use crate::{
     core::{View, overlay::Input},
     net::{AnnounceAddrs, Context, address_book::LookupGuard, hosts::MAX_SEEDS},
-    rpc::Responder,
+    rpc::{Responder, subscription::Subscribe},
 };
 
 /// Timeout for leaving a network. Origin: this is the sum of the timeouts of the individual steps.
