@@ -3,13 +3,11 @@
 //! The format is JSON Lines, or server-sent events if the client accepts them. A client can resume
 //! after any event id that is still in the journal.
 
-mod health;
 mod slots;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     convert::Infallible,
-    num::NonZeroUsize,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime},
 };
@@ -25,21 +23,13 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::stream;
-use id_discovery::{Peer, PeerEvent, PeerEvents, daemon::Responder};
-use id_proto::{PeerState, SignedAnnouncement};
-use id_render::{
-    EventTags,
-    model::{addr_text, generated_at},
-    sanitize,
-};
-use serde::{Deserialize, Serialize};
+use id_discovery::{Peer, PeerEvents, daemon::Responder};
+use id_render::events::{EventLine, Healths};
+use serde::Deserialize;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::{
-    health::{Change, Healths},
-    slots::{Route, Slots},
-};
+use self::slots::{Route, Slots};
 use super::{ServerState, connections::Streaming};
 
 /// Silence after which a heartbeat is sent. Origin: the HTML standard suggests 15 s; nginx closes
@@ -55,7 +45,6 @@ const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real
 /// Number of events kept for resuming. Origin: the capacity of a subscriber's queue; about 0.5 MB,
 /// or 5 MB with the largest tags.
 const MAX_KEPT: usize = 1024;
-const FORMAT_VERSION: &str = "1.4";
 
 /// A ring buffer of recent events, shared by all streams.
 #[derive(Debug)]
@@ -73,38 +62,6 @@ struct Buffer {
     /// The number of events evicted so far.
     first: u64,
     lines: VecDeque<Arc<str>>,
-}
-
-/// An event as JSON.
-#[derive(Debug, Serialize)]
-struct Line<'a> {
-    id: String,
-    at: String,
-    event: &'static str,
-    #[serde(flatten)]
-    about: Option<About<'a>>,
-    /// The number of missed events; `null` if unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    missed: Option<Option<u64>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    format_version: Option<&'static str>,
-}
-
-#[derive(Debug, Clone, Serialize)]
-struct About<'a> {
-    node_id: String,
-    name: Option<&'a str>,
-    state: &'static str,
-    addrs: Vec<String>,
-    agent: &'a str,
-    tags: BTreeMap<&'a str, &'a str>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    tags_incomplete: bool,
-    /// The number of the host's other services whose tags a `service` event lacks.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    services_omitted: Option<NonZeroUsize>,
-    #[serde(flatten)]
-    change: Option<Change>,
 }
 
 /// An event of one peer, for its page.
@@ -136,24 +93,20 @@ impl Journal {
         let (mut healths, mut own_seq) = (Healths::default(), None);
         view.mark_changed();
         loop {
-            tokio::select! {
+            let host = tokio::select! {
                 event = events.next() => {
                     let Some(event) = event else { return };
-                    // Incomplete tags may lack a service that is still there.
-                    let is_known = |it: &&Peer| it.has_all_tags() || !it.state().is_present();
-                    if let Some(peer) = self.record(&event).filter(is_known).filter(|_| has_services) {
-                        let changes = healths.update(peer.id, peer.state(), &peer.tags());
-                        self.record_services(changes, || About::new(peer));
-                    }
+                    EventLine::of(&event, SystemTime::now()).into_iter().for_each(|it| self.push(it));
+                    event.peer().cloned()
                 }
                 Ok(()) = view.changed(), if has_services => {
-                    let view = view.borrow_and_update().clone();
-                    let own = &view.own;
-                    if own_seq.replace(own.seq) != Some(own.seq) {
-                        let changes = healths.update(own.node_id, PeerState::Here, &own.tags());
-                        self.record_services(changes, || About::own(own));
-                    }
+                    let own = view.borrow_and_update().own.clone();
+                    (own_seq.replace(own.seq) != Some(own.seq)).then(|| Peer::new(own))
                 }
+            };
+            if has_services && let Some(host) = host {
+                let changes = EventLine::of_services(&host, &mut healths, SystemTime::now());
+                changes.into_iter().for_each(|it| self.push(it));
             }
         }
     }
@@ -171,40 +124,10 @@ impl Journal {
         events.filter(|it| it.node_id == node_id).take(n).collect()
     }
 
-    /// Records an event, and returns the peer that it is about.
-    fn record<'a>(&self, event: &'a PeerEvent) -> Option<&'a Peer> {
-        let (name, peer, missed) = match event {
-            PeerEvent::Up(peer) => ("up", Some(peer), None),
-            PeerEvent::Changed(peer) => ("changed", Some(peer), None),
-            PeerEvent::Suspect(peer) => ("suspect", Some(peer), None),
-            PeerEvent::Back(peer) => ("back", Some(peer), None),
-            PeerEvent::Left(peer) => ("left", Some(peer), None),
-            PeerEvent::Lost(peer) => ("lost", Some(peer), None),
-            PeerEvent::Missed(n) => ("missed", None, Some(Some(*n))),
-            _ => return None,
-        };
-        self.push(name, peer.map(About::new), missed);
-        peer
-    }
-
-    fn record_services<'a>(&self, changes: Vec<Change>, host: impl Fn() -> About<'a>) {
-        if changes.is_empty() {
-            return;
-        }
-        let mut host = host();
-        let all_tags = EventTags::new(&Vec::from_iter(std::mem::take(&mut host.tags)));
-        for change in changes {
-            let (tags, n_omitted) = all_tags.of(&change.service.to_string());
-            let services_omitted = NonZeroUsize::new(n_omitted);
-            let about = About { tags, services_omitted, change: Some(change), ..host.clone() };
-            self.push("service", Some(about), None);
-        }
-    }
-
-    fn push(&self, event: &'static str, about: Option<About<'_>>, missed: Option<Option<u64>>) {
+    fn push(&self, event: EventLine) {
         let mut kept = self.lock();
         let number = kept.first + kept.lines.len() as u64 + 1;
-        let line = self.line(number, event, about, missed);
+        let line = self.line(number, event);
         kept.lines.push_back(line);
         if kept.lines.len() > MAX_KEPT {
             kept.lines.pop_front();
@@ -214,17 +137,9 @@ impl Journal {
         self.newest.send_replace(number);
     }
 
-    fn line(
-        &self,
-        number: u64,
-        event: &'static str,
-        about: Option<About<'_>>,
-        missed: Option<Option<u64>>,
-    ) -> Arc<str> {
-        let format_version = (event == "start").then_some(FORMAT_VERSION);
-        let (id, at) = (self.id(number), generated_at(SystemTime::now()));
-        let line = Line { id, at, event, about, missed, format_version };
-        sanitize::json(&serde_json::to_string(&line).expect("plain fields encode")).as_ref().into()
+    fn line(&self, number: u64, mut event: EventLine) -> Arc<str> {
+        event.id = Some(self.id(number));
+        event.to_json().into()
     }
 
     fn id(&self, number: u64) -> String {
@@ -249,44 +164,14 @@ impl Journal {
                 kept.lines.get(usize::try_from(index).ok()?).map(|it| (number + 1, it.clone()))
             }
             None => {
-                let missed = Some(Some(kept.first - number));
-                Some((kept.first, self.line(kept.first, "missed", None, missed)))
+                let missed = EventLine::missed(Some(kept.first - number), SystemTime::now());
+                Some((kept.first, self.line(kept.first, missed)))
             }
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, Buffer> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<'a> About<'a> {
-    fn new(peer: &'a Peer) -> Self {
-        Self {
-            node_id: peer.id.to_string(),
-            name: peer.name(),
-            state: peer.state().as_str(),
-            addrs: peer.addr().addrs.iter().map(addr_text).collect(),
-            agent: peer.agent(),
-            tags: peer.tags().into_iter().collect(),
-            tags_incomplete: !peer.has_all_tags(),
-            services_omitted: None,
-            change: None,
-        }
-    }
-
-    fn own(own: &'a SignedAnnouncement) -> Self {
-        Self {
-            node_id: own.node_id.to_string(),
-            name: own.name.as_deref(),
-            state: PeerState::Here.as_str(),
-            addrs: own.addrs.iter().map(addr_text).collect(),
-            agent: &own.agent,
-            tags: own.tags().into_iter().collect(),
-            tags_incomplete: false,
-            services_omitted: None,
-            change: None,
-        }
     }
 }
 
@@ -354,8 +239,10 @@ impl Reader {
         let newest = journal.newest.subscribe();
         let now = *newest.borrow();
         let (number, first) = match last_seen.map_or(Some(now), |id| journal.position_of(id)) {
-            Some(number) => (number, journal.line(number, "start", None, None)),
-            None => (now, journal.line(now, "missed", None, Some(None))),
+            Some(number) => {
+                (number, journal.line(number, EventLine::new("start", SystemTime::now())))
+            }
+            None => (now, journal.line(now, EventLine::missed(None, SystemTime::now()))),
         };
         Self {
             _slot: journal.slots.take(route, streaming.client(), end.clone()),
@@ -467,6 +354,10 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 mod tests {
     use super::*;
 
+    fn missed() -> EventLine {
+        EventLine::missed(Some(1), SystemTime::now())
+    }
+
     fn numbers(journal: &Journal, mut from: u64) -> Vec<u64> {
         let mut numbers = Vec::new();
         while let Some((number, _)) = journal.after(from) {
@@ -479,7 +370,7 @@ mod tests {
     #[test]
     fn reader_resumes_or_gets_missed_count() {
         let journal = Journal::default();
-        (0..MAX_KEPT + 3).for_each(|_| _ = journal.record(&PeerEvent::Missed(1)));
+        (0..MAX_KEPT + 3).for_each(|_| journal.push(missed()));
         let n = MAX_KEPT as u64 + 3;
         assert_eq!(*journal.newest.borrow(), n);
         assert_eq!(numbers(&journal, n - 2), [n - 1, n]);
@@ -507,7 +398,7 @@ mod tests {
         let mut reader = reader(&journal, Format::Sse, Route::Direct);
         assert!(chunk(&mut reader).await.starts_with("retry: 500\nid: "));
         assert_eq!(chunk(&mut reader).await, ":\n\n");
-        journal.record(&PeerEvent::Missed(1));
+        journal.push(missed());
         assert!(chunk(&mut reader).await.starts_with(&format!("id: {}\n", journal.id(1))));
     }
 
@@ -518,7 +409,7 @@ mod tests {
         chunk(&mut reader).await;
         let padding = chunk(&mut reader).await + &chunk(&mut reader).await;
         assert_eq!(padding, "  ");
-        journal.record(&PeerEvent::Missed(1));
+        journal.push(missed());
         let line = padding + &chunk(&mut reader).await;
         assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap()["missed"], 1);
     }

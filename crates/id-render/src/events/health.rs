@@ -2,34 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use id_proto::{
+use id_client::id_proto::{
     PeerState,
-    iroh_base::PublicKey,
     services::{Health, Offer, ServiceName},
 };
-use serde::Serialize;
 
-/// The last reported health of the services of each present host.
+/// The last reported health of the services of each present host, by its node id.
 #[derive(Debug, Default)]
-pub(super) struct Healths(BTreeMap<PublicKey, BTreeMap<ServiceName, Health>>);
-
-/// The fields of a `service` event.
-#[derive(Debug, Clone, Serialize)]
-pub(super) struct Change {
-    pub(super) service: ServiceName,
-    /// A [`Health`], or `removed`.
-    health: &'static str,
-}
+pub struct Healths(BTreeMap<String, BTreeMap<ServiceName, Health>>);
 
 impl Healths {
-    /// Takes the current state and tags of a host, and returns the changes.
-    pub(super) fn update(
+    /// Takes the current state and tags of a host. Returns each service that has changed, with the
+    /// name of its new [`Health`] or `removed`.
+    pub fn update(
         &mut self,
-        host: PublicKey,
+        host: &str,
         state: PeerState,
         tags: &[(&str, &str)],
-    ) -> Vec<Change> {
-        let before = self.0.remove(&host).unwrap_or_default();
+    ) -> Vec<(String, &'static str)> {
+        let before = self.0.remove(host).unwrap_or_default();
         let is_gone = state.is_missing() || state == PeerState::Left;
         // The gone host may have been reported before, in another state.
         let now: BTreeMap<_, _> = match state.is_present() {
@@ -37,7 +28,7 @@ impl Healths {
             false if is_gone => before.keys().map(|it| (it.clone(), Health::Unreachable)).collect(),
             false => BTreeMap::new(),
         };
-        let change = |service: &ServiceName, health| Change { service: service.clone(), health };
+        let change = |service: &ServiceName, health| (service.to_string(), health);
         let changed = now.iter().filter(|(name, health)| before.get(name) != Some(health));
         let removed = before.keys().filter(|name| !now.contains_key(name));
         let changes = changed
@@ -45,7 +36,7 @@ impl Healths {
             .chain(removed.map(|name| change(name, "removed")))
             .collect();
         if state.is_present() && !now.is_empty() {
-            self.0.insert(host, now);
+            self.0.insert(host.to_owned(), now);
         }
         changes
     }
@@ -53,14 +44,12 @@ impl Healths {
 
 #[cfg(test)]
 mod tests {
-    use id_proto::iroh_base::SecretKey;
-
     use super::*;
 
     #[test]
     fn each_change_of_health_is_reported_once() {
         use PeerState::{Here, Left, Lost, Revoked, Suspected};
-        let (mut healths, host) = (Healths::default(), SecretKey::from_bytes(&[1; 32]).public());
+        let (mut healths, host) = (Healths::default(), "a");
         for (state, announced, expected) in [
             (Here, Some("up"), Some("up")),
             (Suspected, Some("up"), None),
@@ -74,7 +63,7 @@ mod tests {
         ] {
             let tags = announced.map(|it| vec![("svc.web", it), ("svc.web.port", "80")]);
             let changes = healths.update(host, state, &tags.unwrap_or_default());
-            let changes: Vec<_> = changes.iter().map(|it| it.health).collect();
+            let changes: Vec<_> = changes.iter().map(|it| it.1).collect();
             assert_eq!(changes, Vec::from_iter(expected), "{state} {announced:?}");
         }
         assert!(healths.0.is_empty());

@@ -12,7 +12,7 @@ type Tags<'a> = BTreeMap<&'a str, &'a str>;
 
 /// A host's tags, divided so that the size of an event does not grow with its other services.
 #[derive(Debug)]
-pub struct EventTags<'a> {
+pub(super) struct EventTags<'a> {
     common: Tags<'a>,
     /// The tags that only the event of one service has, by its name.
     by_service: BTreeMap<String, Tags<'a>>,
@@ -20,7 +20,7 @@ pub struct EventTags<'a> {
 
 impl<'a> EventTags<'a> {
     /// Divides the tags of a host.
-    pub fn new(tags: &[(&'a str, &'a str)]) -> Self {
+    pub(super) fn new(tags: &[(&'a str, &'a str)]) -> Self {
         let (mut common, offers) = (tags.iter().copied().collect::<Tags<'_>>(), Offer::all(tags));
         if offers.len() <= MAX_REPEATED {
             return Self { common, by_service: BTreeMap::new() };
@@ -38,7 +38,7 @@ impl<'a> EventTags<'a> {
     }
 
     /// Returns the tags for the event of `service`, and the number of services that they omit.
-    pub fn of(&self, service: &str) -> (BTreeMap<&'a str, &'a str>, usize) {
+    pub(super) fn of(&self, service: &str) -> (BTreeMap<&'a str, &'a str>, usize) {
         let (mut tags, own) = (self.common.clone(), self.by_service.get(service));
         tags.extend(own.into_iter().flatten());
         (tags, self.by_service.len() - usize::from(own.is_some()))
