@@ -15,8 +15,9 @@ Examples:
   id-cli watch --exec 'logger \"$ID_PEER: $ID_EVENT\"'
                                                log each event as it happens
 
-+ added, - removed, ~ changed. Start nodes are queried in every round, other peers less often the
-longer they keep responding. A peer is removed after two failures, or when no node lists it.";
++ added, - removed, ~ changed. The first start node reports its peers at once. Start nodes are also
+queried in every round, and other peers less often the longer they keep responding. A peer that the
+first start node does not list is removed after two failures, or when no node lists it.";
 
 /// Arguments of `watch`.
 #[derive(Debug, Clone, Args)]

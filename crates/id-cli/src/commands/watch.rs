@@ -1,12 +1,10 @@
 //! `watch`: reports added, removed and changed peers.
 //!
-//! [`rounds`] decides, without I/O, which peers to query and which changes to report.
+//! The first seed's stream of events reports its peers at once, and crawls add the rest. [`rounds`]
+//! decides, without I/O, which peers to query and which changes to report.
 
-mod catch_up;
-mod departures;
-mod events;
 mod exec;
-mod healths;
+mod handler_events;
 mod outputs;
 mod process_group;
 mod rounds;
@@ -15,18 +13,21 @@ mod schedule;
 mod tests;
 mod view;
 
-use std::time::{Duration, SystemTime};
+use std::{
+    future::pending,
+    time::{Duration, SystemTime},
+};
 
 use anyhow::Result;
 use id_client::{
-    Client, CrawlReport, Crawler, FailKind, PeerStatus, StartNode, StopReason, Verdict,
-    id_proto::Network, iroh::Endpoint,
+    AskError, Client, CrawlReport, Crawler, Depth, FailKind, PeerStatus, StartNode, StopReason,
+    Verdict, WatchEvent,
+    id_proto::{self, Network},
+    iroh::Endpoint,
 };
 use tokio::time::{Instant, sleep};
 
 use self::{
-    departures::Departures,
-    events::{Events, Notice},
     rounds::{Reached, Rounds, Tally},
     schedule::MAX_NAMED,
 };
@@ -64,9 +65,9 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
     ctx.locate(&endpoint, &settings.network, &settings.seeds);
     let header = Header::new(TOOL, &settings.network, SystemTime::now());
     let seeds = settings.seeds.iter().map(|seed| seed.id);
-    let has_events = settings.is_local && ctx.local().http().is_some();
     let watch = Watch {
-        events: has_events.then(|| Events::follow(ctx.local())),
+        events: settings.target(&settings.network)?.watch(&endpoint),
+        events_through: (settings.network.clone(), endpoint.clone()),
         is_disconnected: false,
         printer: Printer::start(settings.json, &header)?,
         rounds: Rounds::new(settings.every, seeds),
@@ -76,7 +77,6 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
         endpoint,
         interrupt,
         started: Instant::now(),
-        departures: Departures::new(),
         absence: None,
         doubts: None,
     };
@@ -93,9 +93,10 @@ struct Watch<'a> {
     interrupt: Interrupt,
     printer: Printer,
     rounds: Rounds,
-    departures: Departures,
-    /// The events of the first seed, if it is this machine's node and serves them.
-    events: Option<Events>,
+    /// The events of the first seed. They are read once the first round has ended.
+    events: id_client::Watch,
+    /// The network and the endpoint with which `events` connects.
+    events_through: (Network, Endpoint),
     is_disconnected: bool,
     started: Instant,
     /// The gone peers that the first seed has last reported.
@@ -109,15 +110,10 @@ impl Watch<'_> {
         if !self.await_join().await {
             return Ok(Exit::Interrupted);
         }
-        // Wait for the event stream's first notice before the first round, so that no change
-        // between the two is missed.
-        tokio::select! {
-            notice = next_notice(&mut self.events) => notice.map_or(Ok(()), |it| self.on_notice(it))?,
-            () = self.interrupt.asked() => return Ok(Exit::Interrupted),
-        }
         for number in 1.. {
             self.reload_secrets();
             self.follow_hubs().await?;
+            self.redirect_events()?;
             let Some(report) = self.crawl().await? else { return Ok(Exit::Interrupted) };
             let verdict =
                 Verdict::of_crawl(&report, &self.client(), &self.settings.seeds, None).await;
@@ -130,9 +126,7 @@ impl Watch<'_> {
             if self.settings.times.is_some_and(|times| times.get() <= number) {
                 return Ok(final_exit_code(&report, &verdict));
             }
-            if !self.await_round().await?
-                || self.rounds.has_missed_events() && !self.await_join().await
-            {
+            if !self.await_round().await? {
                 return Ok(Exit::Interrupted);
             }
         }
@@ -155,56 +149,86 @@ impl Watch<'_> {
 
     /// Waits until the next round is due. Returns `false` if interrupted.
     async fn await_round(&mut self) -> Result<bool> {
+        let WatchSettings { limits, seeds, times, json, .. } = self.settings;
+        // The events report all that a round would, unless its own lines or number are wanted.
+        let is_redundant =
+            limits.max_depth == Depth::Hops(0) && seeds.len() == 1 && times.is_none() && !json;
         let started = self.started;
-        // Use a `Duration` since the start, because a very long interval could overflow an
-        // `Instant`.
         self.report_changes(async |rounds| {
+            if is_redundant && rounds.is_live() {
+                return pending().await;
+            }
+            // Use a `Duration` since the start, because a very long interval could overflow an
+            // `Instant`.
             sleep(rounds.next().saturating_sub(started.elapsed())).await;
         })
         .await
     }
 
-    /// Reports departures and changes of services until `work` completes. `work` is restarted after
-    /// each report, so it must be cancel safe. Returns `false` if interrupted.
+    /// Reports the events of the first seed until `work` completes. `work` is restarted after each
+    /// event, so it must be cancel safe. Returns `false` if interrupted.
     async fn report_changes(&mut self, mut work: impl AsyncFnMut(&mut Rounds)) -> Result<bool> {
-        let is_following = self.settings.is_local && self.rounds.has_baseline();
+        let has_baseline = self.rounds.has_baseline();
         loop {
-            let node = &self.settings.seeds[0];
-            let (secrets, client) = (self.settings.secrets.as_ref(), self.client());
-            // Read the secret again for each query, because a revocation changes it.
-            let client = || match secrets.and_then(|it| it.read(&self.network)) {
-                Some(network) => client.clone().with_network(network),
-                None => client.clone(),
-            };
-            let absence = tokio::select! {
+            let event = tokio::select! {
                 () = work(&mut self.rounds) => return Ok(true),
                 () = self.interrupt.asked() => return Ok(false),
-                absence = self.departures.changed(client, node), if is_following => absence,
-                Some(notice) = next_notice(&mut self.events), if is_following => {
-                    self.on_notice(notice)?;
-                    continue;
-                }
+                event = self.events.next(), if has_baseline => event,
             };
-            self.printer.news(&self.rounds.on_gone(&absence), &absence, SystemTime::now())?;
+            self.on_event(event)?;
         }
     }
 
-    fn on_notice(&mut self, notice: Notice) -> Result<()> {
-        match notice {
-            Notice::Disconnected(warning) => {
-                stderr::warning(&warning);
-                self.is_disconnected = true;
+    fn on_event(&mut self, event: WatchEvent) -> Result<()> {
+        match event {
+            WatchEvent::Peer(event) => event.peer().map_or(Ok(()), |peer| self.report_peer(peer)),
+            WatchEvent::List(list) => {
+                for it in &list.gone {
+                    let peer =
+                        id_proto::Peer::new(it.announcement.clone()).in_state(it.state, None);
+                    self.report_peer(&peer)?;
+                }
+                self.on_list(&list.verdict)
             }
-            Notice::Connected if std::mem::take(&mut self.is_disconnected) => {
-                stderr::note("this machine's node is back");
+            WatchEvent::Verdict(Verdict::Failed(error)) => {
+                self.rounds.on_disconnected();
+                // Nodes are upgraded one at a time, and the rounds suffice for an old one.
+                let is_old = error.kind == FailKind::Unsupported && !self.settings.is_local;
+                if !is_old && !std::mem::replace(&mut self.is_disconnected, true) {
+                    stderr::warning(&disconnection(self.settings.is_local, &error));
+                }
+                Ok(())
             }
-            Notice::Connected => {}
-            Notice::Event(_, event) if event["event"] == "missed" => self.rounds.on_missed(),
-            Notice::Event(_, event) => {
-                let Ok(event) = serde_json::from_value(event) else { return Ok(()) };
-                let news = self.rounds.on_service(event, self.started.elapsed());
-                self.printer.news(news.as_slice(), &Absence::default(), SystemTime::now())?;
-            }
+            WatchEvent::Verdict(verdict) => self.on_list(&verdict),
+            _ => Ok(()),
+        }
+    }
+
+    /// Merges the first seed's whole list, from which the rounds may differ after an interruption.
+    fn on_list(&mut self, verdict: &Verdict) -> Result<()> {
+        if std::mem::take(&mut self.is_disconnected) {
+            stderr::note(&format!("{} is back", node_name(self.settings.is_local)));
+        }
+        self.set_doubts(incomplete(verdict));
+        let peers: Vec<_> = self.events.peers().cloned().collect();
+        peers.iter().try_for_each(|peer| self.report_peer(peer))
+    }
+
+    fn report_peer(&mut self, peer: &id_proto::Peer) -> Result<()> {
+        let (node, now) = (self.events.node().unwrap_or(peer.id), SystemTime::now());
+        let news = self.rounds.on_peer(peer, node, self.settings.limits.max_peers.get());
+        let mut state = Absence::default();
+        state.add(peer.announcement(), peer.state(), Duration::ZERO, now);
+        Ok(self.printer.news(&news, &state, now)?)
+    }
+
+    /// Lets the events follow a new secret, and the endpoint that it needs.
+    fn redirect_events(&mut self) -> Result<()> {
+        let (network, endpoint) = &self.events_through;
+        let is_outdated = network.tags() != self.network.tags();
+        if endpoint.is_closed() || is_outdated && !self.settings.follows_local_node() {
+            self.events.switch_to(&self.settings.target(&self.network)?, &self.endpoint);
+            self.events_through = (self.network.clone(), self.endpoint.clone());
         }
         Ok(())
     }
@@ -255,7 +279,7 @@ impl Watch<'_> {
             .past(self.rounds.begin(self.started.elapsed()))
             .keep_answers(MAX_NAMED)
             .start();
-        // Keep reporting departures during the crawl: the node detects a crash sooner than the
+        // Keep reporting events during the crawl: the node detects a crash sooner than the
         // crawl's dial of the crashed peer times out.
         let ended = self.report_changes(async |rounds| {
             while let Some(event) = crawl.next().await {
@@ -333,6 +357,10 @@ impl Watch<'_> {
             }
             None => incomplete(verdict),
         };
+        self.set_doubts(doubts);
+    }
+
+    fn set_doubts(&mut self, doubts: Option<String>) {
         if doubts != self.doubts {
             doubts.iter().for_each(|doubt| stderr::warning(doubt));
         }
@@ -340,15 +368,17 @@ impl Watch<'_> {
     }
 }
 
-/// Returns the next notice of the event stream. Skips all events except `service` and `missed`,
-/// because the rounds and the departures already report those changes. Cancel safe.
-async fn next_notice(events: &mut Option<Events>) -> Option<Notice> {
-    loop {
-        match events.as_mut()?.next().await {
-            Notice::Event(_, it) if it["event"] != "service" && it["event"] != "missed" => {}
-            notice => return Some(notice),
-        }
+fn node_name(is_local: bool) -> &'static str {
+    if is_local { "this machine's node" } else { "the start node" }
+}
+
+/// Returns the warning that the events of a node have stopped.
+fn disconnection(is_local: bool, error: &AskError) -> String {
+    let (node, why) = (node_name(is_local), id_render::sanitize::text(&error.message));
+    if error.kind == FailKind::Unsupported {
+        return format!("no events until {node} is upgraded and restarted");
     }
+    format!("no events until {node} is back: {why}")
 }
 
 fn is_secret_refused(report: &CrawlReport) -> bool {

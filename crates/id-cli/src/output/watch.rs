@@ -8,10 +8,11 @@ use std::{
 
 use id_client::id_proto::services::{Offer, is_offer_tag};
 use serde::Serialize;
-use serde_json::Value;
 
 use id_render::{
-    Absence, json,
+    Absence,
+    events::EventLine,
+    json,
     model::{Counts, Crawl, Header, Peer, generated_at},
     sanitize,
     text::short_id,
@@ -134,21 +135,23 @@ impl<W: Write> Printer<W> {
 }
 
 /// Prints a node's event as a line of text.
-pub(crate) fn print_event(event: &Value, out: &mut impl Write) -> io::Result<()> {
-    let text = |key: &str| sanitize::text(event[key].as_str().unwrap_or("-")).into_owned();
-    let (id, kind) = (text("node_id"), text("event"));
-    let sign = match kind.as_str() {
+pub(crate) fn print_event(event: &EventLine, out: &mut impl Write) -> io::Result<()> {
+    let sign = match event.event {
         "up" | "back" => '+',
         "left" | "lost" => '-',
         _ => '~',
     };
-    let kind = match &*text("state") {
-        _ if kind == "service" => &format!("service {}: {}", text("service"), text("health")),
-        "revoked" => "revoked",
-        "out_of_reach" => "lost (out of reach)",
-        _ => &kind,
+    let peer = event.peer.as_ref();
+    let service = peer.and_then(|it| it.service.as_ref().zip(it.health));
+    let kind = match (service, peer.map(|it| it.state)) {
+        (Some((service, health)), _) => &format!("service {service}: {health}"),
+        (_, Some("revoked")) => "revoked",
+        (_, Some("out_of_reach")) => "lost (out of reach)",
+        _ => event.event,
     };
-    writeln!(out, "{} {sign} {}  {}  {kind}", text("at"), short_id(&id), text("name"))?;
+    let id = peer.map_or("-", |it| short_id(&it.node_id));
+    let name = peer.and_then(|it| it.name.as_deref()).unwrap_or("-");
+    writeln!(out, "{}", sanitize::text(&format!("{} {sign} {id}  {name}  {kind}", event.at)))?;
     out.flush()
 }
 
@@ -229,7 +232,7 @@ fn line<'a>(news: &'a News, absence: &Absence, at: &'a str) -> Line<'a> {
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::output::samples;

@@ -8,9 +8,9 @@ use std::{
 
 use anyhow::Result;
 use id_client::{
-    Limits,
+    Limits, Target,
     id_proto::{
-        Network, PeerRef,
+        Network, PeerRef, Ticket,
         iroh_base::{EndpointAddr, SecretKey},
     },
 };
@@ -46,6 +46,8 @@ pub(crate) struct WatchSettings {
     /// The number of rounds; unlimited if `None`.
     pub(crate) times: Option<NonZeroU64>,
     pub(crate) json: bool,
+    /// The first seed, if it is this machine's node.
+    local: Option<Target>,
 }
 
 impl WatchSettings {
@@ -70,7 +72,33 @@ impl WatchSettings {
             every: args.every,
             times: args.times,
             json: args.json,
+            local: is_local.then(|| Self::local_target(&args.network)),
         })
+    }
+
+    /// Returns the first seed as a target in `network`.
+    pub(crate) fn target(&self, network: &Network) -> Result<Target> {
+        let target = match &self.local {
+            Some(local) if self.follows_local_node() => return Ok(local.clone()),
+            Some(local) => local.clone(),
+            None => {
+                let peers = self.seeds.iter().take(1).cloned().collect();
+                Ticket { network_tag: network.tag(), peers, invitation: None }
+                    .to_string()
+                    .parse()?
+            }
+        };
+        Ok(target.with_network(network.clone()))
+    }
+
+    /// Returns whether the target reads each new secret by itself.
+    pub(crate) fn follows_local_node(&self) -> bool {
+        self.is_local && matches!(self.secrets, Some(SecretSource::LocalNode(_)))
+    }
+
+    /// Returns this machine's node.
+    pub(crate) fn local_target(args: &NetworkArgs) -> Target {
+        args.data_dir.as_ref().map_or_else(Target::local, Target::in_data_dir)
     }
 }
 

@@ -31,3 +31,4 @@ mod support;
 mod watch;
 #[cfg(unix)]
 mod watch_follow;
+mod watch_stream;

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     io::{BufRead, BufReader, Read},
     process::{Child, ChildStdout, Stdio},
+    time::{Duration, Instant},
 };
 
 use id_node::NodeConfig;
@@ -171,5 +172,27 @@ async fn departure_is_reported_before_the_next_round() {
     assert!(went["type"] == "went" && went["node_id"] == peer.id().to_string(), "{went}");
     #[cfg(unix)]
     assert_eq!(watch.interrupt().0, Some(130), "the second round has not ended the watch");
+    nodes.stop().await;
+}
+
+/// Run with `--nocapture` for the delays.
+#[tokio::test(flavor = "multi_thread")]
+async fn arrival_is_reported_within_a_second_of_the_node() {
+    let mut nodes = Nodes::start(2, &Network::public()).await;
+    let mut watch = Watch::start(&nodes, &["--json", "--every", "1d"]);
+    while watch.next(true)["type"] != "round" {}
+    for nth in 0..3 {
+        let mut events = nodes.nodes[0].events();
+        let bootstrap = vec![nodes.nodes[0].endpoint().addr()];
+        let newcomer = spawn(NodeConfig { bootstrap, ..NodeConfig::new(Network::public()) }).await;
+        while events.next().await.unwrap().peer().is_none_or(|it| it.id != newcomer.id()) {}
+        let noticed = Instant::now();
+        let came = std::iter::repeat_with(|| watch.next(true)).find(|it| it["type"] != "changed");
+        let (came, delay) = (came.unwrap(), noticed.elapsed());
+        println!("arrival {nth}: shown {delay:?} after the node's own event");
+        assert!(came["type"] == "came" && came["node_id"] == newcomer.id().to_string(), "{came}");
+        assert!(delay < Duration::from_secs(1), "{delay:?}");
+        nodes.nodes.push(newcomer);
+    }
     nodes.stop().await;
 }

@@ -1,19 +1,20 @@
 //! `id-cli watch` outlives a closed output, its node and a change of the network's secret, and
 //! reports services at once.
 
-use std::{path::Path, process::Stdio, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::Path, process::Stdio, sync::Arc, time::Duration};
 
 use id_discovery::{AccessList, DataDir, SecretSettings, daemon::data_dir::RuntimeFile};
 use id_node::{
     DaemonOptions, Node, NodeConfig,
     endpoint::{self, EndpointOptions},
-    http::HttpServer,
 };
-use id_proto::{Network, Tags};
+use id_proto::{
+    Network, Tags,
+    iroh_base::{EndpointAddr, SecretKey},
+};
 use tempfile::TempDir;
 use tokio::{
-    io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader, Lines},
-    net::TcpListener,
+    io::{AsyncBufReadExt, AsyncRead, BufReader, Lines},
     process::{Child, Command},
     time::{sleep, timeout},
 };
@@ -23,7 +24,7 @@ use crate::{
     support::{id_cli, run},
 };
 
-/// The local node of a private network, with the secret `old`.
+/// The local node of a private network, with the secret `old`. It serves no HTTP.
 struct Local {
     node: Node,
     dir: Arc<DataDir>,
@@ -34,16 +35,25 @@ impl Local {
     async fn start() -> Self {
         let home = tempfile::tempdir().unwrap();
         let dir = Arc::new(DataDir::open(home.path().join("share/id-node")).unwrap());
+        Self::run(home, dir, (SecretKey::generate(), ([127, 0, 0, 1], 0).into()), Vec::new()).await
+    }
+
+    async fn run(
+        home: TempDir,
+        dir: Arc<DataDir>,
+        (key, addr): (SecretKey, SocketAddr),
+        bootstrap: Vec<EndpointAddr>,
+    ) -> Self {
         let own = dir.make_operator_key().unwrap().public();
         let mut config =
-            NodeConfig { data_dir: Some(dir.clone()), ..NodeConfig::new(office("old")) };
+            NodeConfig { data_dir: Some(dir.clone()), bootstrap, ..NodeConfig::new(office("old")) };
         config.membership.access =
             AccessList { own: [own].into(), operators: [own].into(), ..AccessList::default() };
         let secrets =
             SecretSettings { operators: [own].into(), ..SecretSettings::of(office("old")) };
         dir.save_network(&office("old")).unwrap();
-        let bind = Some(([127, 0, 0, 1], 0).into());
-        let endpoint = endpoint::bind(EndpointOptions { bind, ..EndpointOptions::default() });
+        let (secret_key, bind) = (Some(key), Some(addr));
+        let endpoint = endpoint::bind(EndpointOptions { secret_key, bind, ..Default::default() });
         let options = DaemonOptions { secrets: Some(secrets), ..Default::default() };
         let (node, _) = Node::spawn_daemon(endpoint.await.unwrap(), config, options).await.unwrap();
         let local = Self { node, dir, home };
@@ -60,14 +70,6 @@ impl Local {
             network_tag: self.node.discovery().networks()[0].tag().to_string(),
             http: None,
         }
-    }
-
-    async fn serve_http(&self) -> HttpServer {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let server = self.node.serve_http(listener, Default::default()).unwrap();
-        let runtime = RuntimeFile { http: Some(server.addr()), ..self.runtime_file() };
-        self.dir.write_runtime_file(&runtime).unwrap();
-        server
     }
 
     /// Replaces the secret by `new`, and waits until the node has left the old network.
@@ -131,7 +133,6 @@ async fn await_record(local: &Local, event: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_runs_after_outputs_close() {
     let local = Local::start().await;
-    let _server = local.serve_http().await;
 
     // SIGPIPE would end this command before it records the event.
     let command = r#"echo out; echo err >&2; echo "$ID_EVENT $ID_PEER" >>"$HOME/events""#;
@@ -149,7 +150,6 @@ async fn exec_runs_after_outputs_close() {
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_runs_and_stops_beside_unread_outputs() {
     let local = Local::start().await;
-    let _server = local.serve_http().await;
 
     // The output of one command exceeds both pipes.
     let command = r#"seq 30000; seq 30000 >&2; echo "$ID_EVENT $ID_PEER" >>"$HOME/events""#;
@@ -163,35 +163,6 @@ async fn exec_runs_and_stops_beside_unread_outputs() {
     id_harness::signal(id_harness::Signal::SIGTERM, &[child.id().unwrap()]).unwrap();
     // `wait` leaves the unread stdout open.
     assert_eq!(timeout(LIMIT, child.wait()).await.unwrap().unwrap().code(), Some(130));
-}
-
-/// The node's kernel resets a stream whose reader stays behind for 30 s.
-#[tokio::test(flavor = "multi_thread")]
-async fn broken_stream_of_a_healthy_node_is_resumed_silently() {
-    let local = Local::start().await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let runtime = RuntimeFile { http: listener.local_addr().ok(), ..local.runtime_file() };
-    local.dir.write_runtime_file(&runtime).unwrap();
-    let mut child = watch(local.home.path(), &["--exec", r#"echo "handler: $ID_EVENT""#]);
-    let server = tokio::spawn(async move {
-        loop {
-            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-            let mut head = String::new();
-            while stream.read_line(&mut head).await.unwrap() > 2 {}
-            let event = if head.contains("after=1") { "left" } else { "up" };
-            let line = format!("{{\"id\":\"1\",\"event\":\"{event}\"}}\n");
-            // The body ends too early.
-            let response = format!("HTTP/1.1 200 OK\r\nContent-Length: 999\r\n\r\n{line}");
-            stream.write_all(response.as_bytes()).await.unwrap();
-        }
-    });
-    let (mut out, mut handled) = (lines(child.stdout.take()), Vec::new());
-    while handled.len() < 2 {
-        let line = timeout(LIMIT, out.next_line()).await.unwrap().unwrap().unwrap();
-        handled.extend(line.strip_prefix("handler: ").map(str::to_owned));
-    }
-    assert_eq!(handled, ["up", "left"]);
-    server.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -213,6 +184,9 @@ async fn watch_follows_secret_change() {
     for log in &mut logs {
         read_until(log, "watching for changes").await;
     }
+    let record = r#"echo "$ID_EVENT $ID_PEER" >>"$HOME/events""#;
+    let mut exec = watch(local.home.path(), &["--exec", record]);
+    read_until(&mut lines(exec.stderr.take()), "ready").await;
 
     local.change_secret().await;
     read_until(&mut logs[2], "refuse the secret").await;
@@ -221,12 +195,15 @@ async fn watch_follows_secret_change() {
     for child in &mut watches[..2] {
         read_until(&mut lines(child.stdout.take()), "newcomer").await;
     }
+    await_record(&local, "up newcomer").await;
+    let handled = std::fs::read_to_string(local.home.path().join("events")).unwrap();
+    assert!(!handled.contains("disconnected"), "the node was healthy: {handled}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watchers_report_services_and_the_absence_of_their_node() {
     let local = Local::start().await;
-    let (server, peer) = (local.serve_http().await, local.add_peer("db", "old").await);
+    let peer = local.add_peer("db", "old").await;
     let handler = r#"echo "handler: $ID_EVENT $ID_SERVICE $ID_HEALTH""#;
     // No further round could report anything.
     let mut watches =
@@ -236,22 +213,29 @@ async fn watchers_report_services_and_the_absence_of_their_node() {
     read_until(&mut logs[0], "watching for changes").await;
     read_until(&mut logs[1], "ready").await;
 
+    let web = |health| Tags::new([("svc.web", health), ("svc.web.port", "80")]).unwrap();
     for (host, health) in [(&peer, "up"), (&peer, "failing"), (&local.node, "draining")] {
-        host.discovery()
-            .set_tags(Tags::new([("svc.web", health), ("svc.web.port", "80")]).unwrap())
-            .await;
+        host.discovery().set_tags(web(health)).await;
         read_until(&mut plain, &format!("service web: {health}")).await;
         read_until(&mut exec, &format!("handler: service web {health}")).await;
     }
 
-    server.shutdown().await;
+    let Local { node, dir, home } = local;
+    let identity = (node.endpoint().secret_key().clone(), node.endpoint().bound_sockets()[0]);
+    node.shutdown().await;
     for log in &mut logs {
         read_until(log, "no events until this machine's node is back").await;
     }
     read_until(&mut exec, "handler: disconnected").await;
-    peer.shutdown().await;
-    let _server = local.serve_http().await;
+    peer.discovery().set_tags(web("up")).await;
+    let local = Local::run(home, dir, identity, vec![peer.endpoint().addr()]).await;
     read_until(&mut logs[0], "node is back").await;
+    read_until(&mut exec, "handler: missed").await;
+    read_until(&mut plain, "service web: up").await;
+    read_until(&mut exec, "handler: service web up").await;
+
+    peer.shutdown().await;
     read_until(&mut plain, "service web: unreachable").await;
     read_until(&mut exec, "handler: left").await;
+    local.node.shutdown().await;
 }

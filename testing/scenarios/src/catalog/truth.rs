@@ -360,7 +360,7 @@ const SITUATIONS: &[Situation] = &[
         name: "truth-lease-ends",
         shows: "the database is ephemeral, is lost, and then its lease ends",
         // As little as half of the lease remains at the crash. That must outlast the detection, of
-        // about 5 s: a peer whose lease has ended is forgotten before `watch` can ask for its state.
+        // about 5 s.
         prepare: |world| office(world, &[DATABASE], &["--lease", "30s"]),
         happen: crash,
         expected: Readings { explain: "unknown", ..EXCUSED },
@@ -371,7 +371,6 @@ const SITUATIONS: &[Situation] = &[
         prepare: |world| office(world, &[], &[]),
         happen: |world| {
             cut_off(world)?;
-            // `watch --every` shows only what lasts until its next round.
             until("watch has shown it", || {
                 Ok(script(world, "grep -c 'n03.*out of reach' watch")? != "0")
             })?;
@@ -395,7 +394,6 @@ const SITUATIONS: &[Situation] = &[
             table: "",
             json: "complete, 0 selected",
             members: "gone exit 0",
-            watch: "- nobody names it",
             services: "exit 0",
             alerts: "IdMemberMissing",
             page: "n03 (left)",

@@ -2,23 +2,22 @@
 //!
 //! Peer-supplied text reaches the command only through stdin and variables, never its command line.
 
-use std::{
-    process::Stdio,
-    time::{Duration, SystemTime},
-};
+use std::{process::Stdio, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use id_proto::tag_list;
-use id_render::{model::generated_at, sanitize};
-use serde_json::{Value, json};
-use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
+use id_render::{events::EventLine, sanitize};
+use tokio::{io::AsyncWriteExt, process::Command, sync::mpsc, time::timeout};
 
 use super::{
-    events::{Events, Notice, http_addr},
+    handler_events::{MAX_QUEUED, Notice, follow},
     outputs::Outputs,
     process_group::Group,
 };
-use crate::{cli::WatchArgs, context::CommandContext, exit::Exit, output::short_id, stderr};
+use crate::{
+    cli::WatchArgs, context::CommandContext, exit::Exit, output::short_id, relays::Relays,
+    settings::WatchSettings, stderr,
+};
 
 /// Timeout of a command. Origin: a guess; later events wait meanwhile.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
@@ -27,34 +26,35 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) async fn run(command: &str, args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> {
     let mut interrupt = ctx.interrupts.listen()?;
     // A node that is down at the start is an error; later it is assumed to be restarting.
-    http_addr(&ctx.local())?;
-    let mut events = Events::follow(ctx.local());
+    let local = ctx.local();
+    if !local.runs() {
+        return Err(local.missing().into());
+    }
+    let endpoint = ctx.endpoint(Relays::NONE, local.key()).await?;
+    let watch = WatchSettings::local_target(&args.network).watch(&endpoint);
     let outputs = Outputs::new(args.json).context("can't create pipes for the command")?;
     let mut handler = Handler { command, outputs: &outputs, has_warned: false };
-    let following = async {
-        loop {
-            match events.next().await {
+    let (sender, mut notices) = mpsc::channel(MAX_QUEUED);
+    let handling = async {
+        while let Some(notice) = notices.recv().await {
+            match notice {
                 // Scripts wait for this line before they cause an event.
                 Notice::Connected => {
                     stderr::note("ready: waiting for events of this machine's node")
                 }
-                Notice::Event(line, event) => handler.handle(&line, &event).await,
-                Notice::Disconnected(warning) => {
-                    stderr::warning(&warning);
-                    let event =
-                        json!({"at": generated_at(SystemTime::now()), "event": "disconnected"});
-                    handler.handle(format!("{event}\n").as_bytes(), &event).await;
-                }
+                Notice::Event(event) => handler.handle(&event).await,
+                Notice::Disconnected(warning) => stderr::warning(&warning),
             }
         }
     };
-    tokio::select! {
-        never = following => never,
+    let outcome = tokio::select! {
+        error = follow(watch, &local, sender) => Err(error.into()),
+        () = handling => unreachable!("`follow` holds the sender"),
         never = outputs.relay() => never,
-        () = interrupt.asked() => {}
-    }
+        () = interrupt.asked() => Ok(Exit::Interrupted),
+    };
     outputs.close().await;
-    Ok(Exit::Interrupted)
+    outcome
 }
 
 struct Handler<'a> {
@@ -65,9 +65,9 @@ struct Handler<'a> {
 }
 
 impl Handler<'_> {
-    async fn handle(&mut self, line: &[u8], event: &Value) {
-        self.outputs.print(line, event).await;
-        let ran = run_command(self.command, line, event, self.outputs).await;
+    async fn handle(&mut self, event: &EventLine) {
+        self.outputs.print(event).await;
+        let ran = run_command(self.command, event, self.outputs).await;
         self.outputs.drain();
         if let Some(fault) = self.outputs.fault()
             && !std::mem::replace(&mut self.has_warned, true)
@@ -80,7 +80,7 @@ impl Handler<'_> {
     }
 }
 
-async fn run_command(command: &str, line: &[u8], event: &Value, outputs: &Outputs) -> Result<()> {
+async fn run_command(command: &str, event: &EventLine, outputs: &Outputs) -> Result<()> {
     let mut shell = shell(command);
     outputs.connect(&mut shell).await.context("can't pass the outputs on")?;
     let mut group = Group::start(&mut shell).await.context("can't start a shell")?;
@@ -89,7 +89,7 @@ async fn run_command(command: &str, line: &[u8], event: &Value, outputs: &Output
     let mut stdin = child.stdin.take().context("it has no stdin")?;
     let handled = async {
         // Not every command reads it.
-        let _ = stdin.write_all(line).await;
+        let _ = stdin.write_all((event.to_json() + "\n").as_bytes()).await;
         drop(stdin);
         child.wait().await
     };
@@ -119,29 +119,29 @@ fn shell(command: &str) -> Command {
 
 /// Returns the command's variables. Values have no control characters, and no name collides with
 /// our settings.
-fn variables(event: &Value) -> Vec<(&'static str, String)> {
-    let text = |key: &str| sanitize::text(event[key].as_str().unwrap_or_default()).into_owned();
-    let joined = |values: Vec<String>| sanitize::text(&values.join(",")).into_owned();
-    let addrs = event["addrs"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let tags = event["tags"].as_object().into_iter().flatten();
-    let tags = tags.filter_map(|(key, value)| Some(tag_list::item(key, value.as_str()?)));
-    let (name, id) = (text("name"), text("node_id"));
-    vec![
-        ("ID_EVENT", text("event")),
-        ("ID_EVENT_AT", text("at")),
-        ("ID_STATE", text("state")),
-        ("ID_PEER", if name.is_empty() { short_id(&id).to_owned() } else { name }),
-        ("ID_PEER_ID", id),
-        ("ID_PEER_ADDRS", joined(addrs.map(str::to_owned).collect())),
-        ("ID_PEER_TAGS", joined(tags.collect())),
-        ("ID_SERVICE", text("service")),
-        ("ID_HEALTH", text("health")),
+fn variables(event: &EventLine) -> [(&'static str, String); 9] {
+    let peer = event.peer.clone().unwrap_or_default();
+    let tags: Vec<_> = peer.tags.iter().map(|(key, value)| tag_list::item(key, value)).collect();
+    let name = peer.name.as_deref().filter(|it| !it.is_empty());
+    [
+        ("ID_EVENT", event.event),
+        ("ID_EVENT_AT", &event.at),
+        ("ID_STATE", peer.state),
+        ("ID_PEER", name.unwrap_or(short_id(&peer.node_id))),
+        ("ID_PEER_ID", &peer.node_id),
+        ("ID_PEER_ADDRS", &peer.addrs.join(",")),
+        ("ID_PEER_TAGS", &tags.join(",")),
+        ("ID_SERVICE", peer.service.as_deref().unwrap_or_default()),
+        ("ID_HEALTH", peer.health.unwrap_or_default()),
     ]
+    .map(|(name, value)| (name, sanitize::text(value).into_owned()))
 }
 
 #[cfg(all(test, unix))]
 mod tests {
     use std::io;
+
+    use id_render::events::EventPeer;
 
     use super::*;
 
@@ -155,13 +155,20 @@ mod tests {
         let out = dir.path().join("out");
         let name =
             format!("$(touch {0}/evil)`touch {0}/evil`\";touch {0}/evil;\n", dir.path().display());
-        let event = json!({"event": "lost", "state": "out_of_reach", "name": name, "node_id": "ab".repeat(32), "tags": {"note": "a,b=c", "role": "db"}});
-        let line = event.to_string();
+        let mut event = EventLine::new("lost", std::time::UNIX_EPOCH);
+        event.peer = Some(EventPeer {
+            node_id: "ab".repeat(32),
+            name: Some(name),
+            state: "out_of_reach",
+            tags: [("note", "a,b=c"), ("role", "db")].map(|(k, v)| (k.into(), v.into())).into(),
+            ..EventPeer::default()
+        });
+        let line = event.to_json();
         let command = format!(
-            "(cat; echo; echo \"$ID_EVENT $ID_STATE $ID_PEER_TAGS\"; echo \"$ID_PEER\") >{}",
+            "(cat; echo \"$ID_EVENT $ID_STATE $ID_PEER_TAGS\"; echo \"$ID_PEER\") >{}",
             out.display()
         );
-        run_command(&command, line.as_bytes(), &event, &outputs()).await.unwrap();
+        run_command(&command, &event, &outputs()).await.unwrap();
         let written = std::fs::read_to_string(out).unwrap();
         let (first, rest) = written.split_once('\n').unwrap();
         assert_eq!(
@@ -169,7 +176,7 @@ mod tests {
             (line.as_str(), Some(r"lost out_of_reach note=a\,b=c,role=db"))
         );
         assert!(!dir.path().join("evil").exists());
-        assert!(run_command("exit 3", b"{}", &event, &outputs()).await.is_err());
+        assert!(run_command("exit 3", &event, &outputs()).await.is_err());
     }
 
     #[tokio::test]
@@ -180,7 +187,9 @@ mod tests {
         let handler = "trap 'echo ended; exit' TERM; sleep 600 & echo started; wait";
         let command = format!("({handler}) >{}; :", fifo.display());
         let running =
-            tokio::spawn(async move { run_command(&command, b"", &json!({}), &outputs()).await });
+            tokio::spawn(
+                async move { run_command(&command, &EventLine::default(), &outputs()).await },
+            );
         let lines = tokio::task::spawn_blocking(move || {
             let lines = io::BufRead::lines(io::BufReader::new(std::fs::File::open(fifo).unwrap()));
             // The end of the file shows that `sleep` has ended too.

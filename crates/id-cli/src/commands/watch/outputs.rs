@@ -8,8 +8,7 @@ use std::{
 };
 
 use id_node::output_queue::OutputQueue;
-use id_render::model::generated_at;
-use serde_json::{Value, json};
+use id_render::{events::EventLine, model::generated_at};
 use tokio::{process::Command, task::spawn_blocking, time::sleep};
 
 use self::relay::Relay;
@@ -23,7 +22,7 @@ static TEXT: LazyLock<OutputQueue> = LazyLock::new(|| {
 });
 static JSON: LazyLock<OutputQueue> = LazyLock::new(|| {
     OutputQueue::spawn(stdout(), |n| {
-        format!("{}\n", json!({"at": now(), "event": "missed", "missed": n}))
+        format!("{}\n", EventLine::missed(Some(n), SystemTime::now()).to_json())
     })
 });
 
@@ -63,10 +62,10 @@ impl Outputs {
     }
 
     /// Prints an event. Waits for a slow reader, but not for a stalled one.
-    pub(super) async fn print(&self, line: &[u8], event: &Value) {
+    pub(super) async fn print(&self, event: &EventLine) {
         self.out.await_room().await;
         if self.json {
-            return self.out.queue.push(line);
+            return self.out.queue.push((event.to_json() + "\n").as_bytes());
         }
         let mut text = Vec::new();
         print_event(event, &mut text).expect("writing to a Vec cannot fail");

@@ -1,15 +1,15 @@
-//! The sans-IO core of `watch`: takes crawl results and times, and yields schedules and changes.
+//! The sans-IO core of `watch`: takes crawl results, events and times, and yields schedules and changes.
 
 use std::time::Duration;
 
 use id_client::{
-    Answer, CrawlEvent, CrawlReport, Past, StopReason, id_proto::iroh_base::PublicKey,
+    Answer, CrawlEvent, CrawlReport, Past, StopReason,
+    id_proto::{self, PeerState, iroh_base::PublicKey},
 };
 
-use id_render::{Absence, Document, Extras};
+use id_render::{Document, Extras, events::Healths};
 
 use super::{
-    healths::Healths,
     schedule::{Failures, Schedule},
     view::{Extent, View},
 };
@@ -27,10 +27,9 @@ pub(super) enum Reached {
 pub(super) struct Rounds {
     schedule: Schedule,
     view: View,
-    healths: Healths,
+    /// `None` in a public network, which has no services.
+    healths: Option<Healths>,
     tally: Tally,
-    /// Whether events were missed since the round began.
-    has_missed_events: bool,
 }
 
 /// The counts of the current round.
@@ -48,9 +47,8 @@ impl Rounds {
         Self {
             schedule: Schedule::new(every, seeds),
             view: View::default(),
-            healths: Healths::default(),
+            healths: None,
             tally: Tally::default(),
-            has_missed_events: false,
         }
     }
 
@@ -59,7 +57,6 @@ impl Rounds {
         let outdated = self.view.take_outdated();
         self.schedule.invalidate(&outdated.iter().filter_map(|id| id.parse().ok()).collect());
         self.tally = Tally { began: now, ..Tally::default() };
-        self.has_missed_events = false;
         self.schedule.past(now)
     }
 
@@ -99,34 +96,68 @@ impl Rounds {
         let Tally { began, failed, .. } = &self.tally;
         self.schedule.on_round(report, failed, failures, *began);
         let Some(extent) = extent else { return Vec::new() };
-        let had_baseline = self.view.has_baseline();
-        let mut news = self.view.on_round(document, extras, extent);
-        if let Some(peers) = self.view.peers().filter(|_| document.header.network.private) {
-            news.extend(self.healths.on_round(peers, *began).into_iter().filter(|_| had_baseline));
+        if document.header.network.private {
+            self.healths.get_or_insert_default();
         }
-        news
+        let mut all = Vec::new();
+        for news in self.view.on_round(document, extras, extent) {
+            let services = self.services(&news, PeerState::Lost);
+            // A round does not know why a host has gone.
+            let is_silent = matches!(news, News::Known(_) | News::Went { .. });
+            all.push(news);
+            if !is_silent {
+                all.extend(services);
+            }
+        }
+        all
     }
 
-    /// Processes a `service` event of the first seed, and returns it unless it is already known.
-    pub(super) fn on_service(&mut self, event: ServiceHealth, now: Duration) -> Option<News> {
-        self.healths.on_event(event, now)
-    }
-
-    /// Makes the next round due, because events of the first seed were missed.
-    pub(super) fn on_missed(&mut self) {
-        self.has_missed_events = true;
-    }
-
-    pub(super) fn has_missed_events(&self) -> bool {
-        self.has_missed_events
-    }
-
-    /// Processes the gone peers that the first seed reports, during or between rounds, and returns
+    /// Processes a peer that the first seed, `node`, reports during or between rounds, and returns
     /// the changes.
-    pub(super) fn on_gone(&mut self, absence: &Absence) -> Vec<News> {
-        let ids = absence.all().map(|peer| peer.node_id.clone());
-        let went = self.view.on_absent(ids.collect());
-        went.into_iter().map(|peer| News::Went { peer, error: None }).collect()
+    pub(super) fn on_peer(
+        &mut self,
+        peer: &id_proto::Peer,
+        node: PublicKey,
+        max_peers: usize,
+    ) -> Vec<News> {
+        let news = if peer.state().is_present() {
+            self.view.on_present(peer, node, max_peers)
+        } else {
+            self.view.on_absent(&peer.id.to_string())
+        };
+        let Some(news) = news else { return Vec::new() };
+        let mut all = self.services(&news, peer.state());
+        all.insert(if peer.state().is_present() { 0 } else { all.len() }, news);
+        all
+    }
+
+    /// Returns the changes of services that follow from `news`. `gone` is the state of a peer that
+    /// went.
+    fn services(&mut self, news: &News, gone: PeerState) -> Vec<News> {
+        let (host, state) = match news {
+            News::Known(it) | News::Came(it) => (self.view.peer(&it.node_id), PeerState::Here),
+            News::Changed { peer, .. } => (Some(peer), PeerState::Here),
+            News::Went { peer, .. } => (Some(peer), gone),
+            News::Service(_) => (None, gone),
+        };
+        let (Some(host), Some(healths)) = (host, &mut self.healths) else { return Vec::new() };
+        let tags: Vec<_> = host.tags.iter().flatten().map(|(k, v)| (&**k, &**v)).collect();
+        let changes = healths.update(&host.node_id, state, &tags).into_iter();
+        let news = changes.map(|(service, health)| {
+            let (node_id, name) = (host.node_id.clone(), host.name.clone());
+            News::Service(ServiceHealth { node_id, name, service, health: health.to_owned() })
+        });
+        news.collect()
+    }
+
+    /// Records that the events of the first seed have stopped.
+    pub(super) fn on_disconnected(&mut self) {
+        self.view.on_disconnected();
+    }
+
+    /// Returns whether the events of the first seed arrive.
+    pub(super) fn is_live(&self) -> bool {
+        self.view.is_live()
     }
 
     /// Returns whether the first round has ended, so that changes can be reported.
@@ -140,10 +171,6 @@ impl Rounds {
 
     /// Returns the start time of the next round.
     pub(super) fn next(&self) -> Duration {
-        if self.has_missed_events {
-            self.tally.began
-        } else {
-            self.schedule.next_round(self.tally.began)
-        }
+        self.schedule.next_round(self.tally.began)
     }
 }

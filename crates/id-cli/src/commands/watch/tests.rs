@@ -7,11 +7,11 @@ use std::{
 
 use id_client::{
     Crawler, Depth, FailKind, Limits,
-    id_proto::{Network, PeerState},
+    id_proto::{Network, Peer, PeerState},
     memory::{Behaviour, MemoryNetwork},
 };
 
-use id_render::{Absence, Document, Extras, Header, samples};
+use id_render::{Document, Extras, Header, samples};
 
 use super::{
     rounds::Rounds,
@@ -79,12 +79,19 @@ impl Watcher {
 
     /// Simulates peer 0 reporting the `gone` peers as lost, and returns the changes.
     fn report(&mut self, network: &MemoryNetwork, gone: &[usize]) -> Vec<String> {
-        let (mut absence, now) = (Absence::default(), SystemTime::UNIX_EPOCH);
-        for peer in gone {
-            absence.add(network.announcement(*peer), PeerState::Lost, Duration::ZERO, now);
-        }
-        self.rounds.on_gone(&absence).iter().map(|news| short(network, news)).collect()
+        let lost = gone.iter().map(|peer| peer_of(network, *peer).in_state(PeerState::Lost, None));
+        lost.flat_map(|peer| self.event(network, &peer)).collect()
     }
+
+    /// Simulates an event of peer 0, and returns the changes.
+    fn event(&mut self, network: &MemoryNetwork, peer: &Peer) -> Vec<String> {
+        let news = self.rounds.on_peer(peer, network.id(0), self.limits.max_peers.get());
+        news.iter().map(|news| short(network, news)).collect()
+    }
+}
+
+fn peer_of(network: &MemoryNetwork, peer: usize) -> Peer {
+    Peer::new(network.announcement(peer).clone())
 }
 
 fn short(network: &MemoryNetwork, news: &News) -> String {
@@ -154,6 +161,32 @@ async fn new_peer_appears_in_next_round() {
         watcher.round(&network).await;
     }
     assert_eq!(watcher.round(&larger).await.news, ["+3"]);
+}
+
+#[tokio::test]
+async fn arrival_by_event_is_reported_once_and_outlasts_older_responses() {
+    let (before, after) = (MemoryNetwork::new(3, [(0, 1), (1, 0)]), MemoryNetwork::star(3));
+    let mut watcher = Watcher::new(&before);
+    watcher.round(&before).await;
+    assert_eq!(watcher.event(&after, &peer_of(&after, 1)), [""; 0]);
+    assert_eq!(watcher.event(&after, &peer_of(&after, 2)), ["+2"]);
+    assert_eq!(watcher.round(&before).await.news, [""; 0]);
+    assert_eq!(watcher.round(&after).await.news, [""; 0]);
+    watcher.rounds.on_disconnected();
+    let mut news = Vec::new();
+    for _ in 0..4 {
+        news.extend(watcher.round(&before).await.news);
+    }
+    assert_eq!(news, ["-2 unnamed"], "without events, the rounds decide");
+}
+
+#[tokio::test]
+async fn events_respect_the_limit_of_peers() {
+    let (before, after) = (MemoryNetwork::new(3, [(0, 1), (1, 0)]), MemoryNetwork::star(3));
+    let mut watcher = Watcher::new(&before);
+    watcher.limits.max_peers = 2.try_into().unwrap();
+    watcher.round(&before).await;
+    assert_eq!(watcher.event(&after, &peer_of(&after, 2)), [""; 0]);
 }
 
 #[tokio::test]

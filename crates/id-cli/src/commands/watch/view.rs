@@ -1,21 +1,27 @@
-//! The merged view of all rounds, from which changes are derived.
+//! The merged view of all rounds and of the first seed's events, from which changes are derived.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use id_client::id_proto::{self, iroh_base::PublicKey};
 use id_render::{Document, Extras, Status, model};
 
 use crate::changes::{Difference, News, Peer};
 
-/// The peers known from earlier rounds.
+/// Most gone peers of the first seed that are remembered. Origin: a node lists as many.
+const MAX_ABSENT: usize = 4096;
+
+/// The peers known from earlier rounds and events.
 #[derive(Debug, Default)]
 pub(super) struct View {
     peers: Option<BTreeMap<String, Peer>>,
     /// Peers that stopped responding but are still listed. Disjoint from `peers`.
     gone: BTreeSet<String>,
+    /// The present peers of the first seed, while its events arrive. Rounds neither remove them nor
+    /// change what they announce, because their responses may be older.
+    live: BTreeSet<String>,
     /// The gone peers of the first seed. Other nodes may still list them.
     absent: BTreeSet<String>,
-    /// The peers that have entered or left `absent` since the round began, and are not in `peers`.
-    /// The round's responses may predate that.
+    /// The peers that have entered `absent` since the round began. Its responses may predate that.
     outdated: BTreeSet<String>,
 }
 
@@ -34,9 +40,9 @@ impl View {
         self.peers.is_some()
     }
 
-    /// Returns the present peers, once a round has been merged.
-    pub(super) fn peers(&self) -> Option<&BTreeMap<String, Peer>> {
-        self.peers.as_ref()
+    /// Returns a present peer.
+    pub(super) fn peer(&self, id: &str) -> Option<&Peer> {
+        self.peers.as_ref()?.get(id)
     }
 
     /// Begins a round, and returns the peers about which the earlier responses may be outdated.
@@ -44,14 +50,61 @@ impl View {
         std::mem::take(&mut self.outdated)
     }
 
-    /// Replaces the absent peers, and removes and returns the new ones.
-    pub(super) fn on_absent(&mut self, absent: BTreeSet<String>) -> Vec<Peer> {
-        let Some(peers) = &mut self.peers else { return Vec::new() };
-        let before = std::mem::replace(&mut self.absent, absent);
-        let went = self.absent.difference(&before).filter_map(|id| peers.remove(id)).collect();
-        let changed = self.absent.symmetric_difference(&before);
-        self.outdated.extend(changed.filter(|id| !peers.contains_key(*id)).cloned());
-        went
+    /// Returns whether the events of the first seed arrive.
+    pub(super) fn is_live(&self) -> bool {
+        !self.live.is_empty()
+    }
+
+    /// Leaves all peers to the rounds, until the first seed reports them again.
+    pub(super) fn on_disconnected(&mut self) {
+        self.live.clear();
+    }
+
+    /// Merges a present peer of the first seed, `node`, unless there are `max_peers` already.
+    pub(super) fn on_present(
+        &mut self,
+        peer: &id_proto::Peer,
+        node: PublicKey,
+        max_peers: usize,
+    ) -> Option<News> {
+        let (peers, id) = (self.peers.as_mut()?, peer.id.to_string());
+        self.absent.remove(&id);
+        let before = peers.get(&id);
+        if before.is_none() && peers.len() >= max_peers {
+            return None;
+        }
+        self.gone.remove(&id);
+        self.live.insert(id.clone());
+        let row = unasked(peer, node);
+        let tags = peer.announcement().tags().into_iter();
+        let tags = Some(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
+        let announced = Peer { tags, ..(&row).into() };
+        let Some(before) = before.cloned() else {
+            peers.insert(id, announced);
+            return Some(News::Came(Box::new(row)));
+        };
+        let mut now = with_outcome(announced, &before);
+        // Tags that the node has yet to fetch have not been removed.
+        if !peer.has_all_tags() {
+            now.tags.clone_from(&before.tags);
+        }
+        peers.insert(id.clone(), now.clone());
+        let [before, now] = [before, now].map(|peer| BTreeMap::from([(id.clone(), peer)]));
+        let (peer, changes) = Difference::of_peers(&before, &now).changed.pop()?;
+        Some(News::Changed { peer: peer.clone(), changes })
+    }
+
+    /// Removes a peer that the first seed reports as gone.
+    pub(super) fn on_absent(&mut self, id: &str) -> Option<News> {
+        let peers = self.peers.as_mut()?;
+        self.live.remove(id);
+        for ids in [&mut self.absent, &mut self.outdated] {
+            if ids.len() >= MAX_ABSENT {
+                ids.pop_first();
+            }
+            ids.insert(id.to_owned());
+        }
+        Some(News::Went { peer: peers.remove(id)?, error: None })
     }
 
     /// Merges a round, and returns its changes. A previously responsive peer that is `failed` is
@@ -63,7 +116,7 @@ impl View {
         extent: Extent,
     ) -> Vec<News> {
         let is_first = self.peers.is_none();
-        let before = self.peers.take().unwrap_or_default();
+        let mut before = self.peers.take().unwrap_or_default();
         let by_id: BTreeMap<&str, &model::Peer> =
             found.peers.iter().map(|peer| (peer.node_id.as_str(), peer)).collect();
         let mut now: BTreeMap<String, Peer> = BTreeMap::new();
@@ -94,6 +147,16 @@ impl View {
             kept.for_each(|(id, peer)| drop(now.insert(id.clone(), peer.clone())));
             gone.retain(|id| self.gone.contains(id));
         }
+        for (id, known) in before.iter_mut().filter(|(id, _)| self.live.contains(*id)) {
+            gone.remove(id);
+            let merged =
+                now.get(id).map_or_else(|| known.clone(), |it| with_outcome(known.clone(), it));
+            // The first response of a peer that has come by an event is no change.
+            if known.status == Status::NotAsked.as_str() && merged.error.is_none() {
+                known.clone_from(&merged);
+            }
+            now.insert(id.clone(), merged);
+        }
         let whole = |peer: &&Peer| Box::new((*by_id[peer.node_id.as_str()]).clone());
         let difference = Difference::of_peers(&before, &now);
         let went = difference.went.iter().map(|peer| News::Went {
@@ -112,4 +175,17 @@ impl View {
         (self.peers, self.gone) = (Some(now), gone);
         news
     }
+}
+
+/// Returns the row of a peer that `node` has reported, and that no round has queried.
+fn unasked(peer: &id_proto::Peer, node: PublicKey) -> model::Peer {
+    let via = Vec::from_iter((peer.id != node).then(|| node.to_string()));
+    let depth = Some(via.len() as u32);
+    model::Peer { depth, via, ..model::Peer::announced(peer.announcement()) }
+}
+
+/// Returns `announced` with the outcome of the query of `crawled`.
+fn with_outcome(announced: Peer, crawled: &Peer) -> Peer {
+    let Peer { status, error, path, depth, .. } = crawled.clone();
+    Peer { status, error, path, depth, ..announced }
 }
