@@ -14,6 +14,7 @@ mod session;
 pub(crate) mod snapshot;
 mod states;
 mod tags;
+pub(crate) mod watch;
 
 use std::{sync::Arc, time::Duration};
 

@@ -5,6 +5,7 @@
 //! - **List the peers.** `Target::peers` returns a complete list, or fails. `Target::list` also
 //!   returns gone peers, and an incomplete list, so check its [`Verdict`]. Its [`PeerList`] has a
 //!   [`PeerInfo`] for each peer; all three types serialise.
+//! - **Follow the changes.** `Target::watch` yields the list, and then each [`PeerEvent`].
 //! - **Crawl a network.** `Target::crawl` queries peers breadth first, within [`Limits`] that are
 //!   finite by default. [`Crawler`] has more options: a running [`Crawl`] yields [`CrawlEvent`]s,
 //!   and ends in a [`CrawlReport`] that accounts for every peer found.
@@ -87,6 +88,7 @@ pub use id_proto::{
 pub use iroh;
 pub use standing::{Standing, StandingState};
 pub use target::{PeerInfo, PeerList, Target};
+pub use target::watch::{Watch, WatchEvent};
 pub use verdict::Verdict;
 
 /// The details of reports, resumed crawls, custom transports and endpoint settings.

@@ -4,6 +4,7 @@ mod fallback;
 mod location;
 mod peer_list;
 mod table;
+pub(crate) mod watch;
 
 use std::{
     str::FromStr,

@@ -18,9 +18,11 @@ mod paths;
 mod revoked;
 mod secrets;
 mod snapshot;
+pub(crate) mod subscription;
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) mod synthetic;
 mod tags;
+mod watch;
 
 use std::{
     future::{pending, ready},

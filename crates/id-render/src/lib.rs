@@ -9,6 +9,7 @@
 //! and the time.
 #![forbid(unsafe_code)]
 
+pub mod events;
 pub mod json;
 pub mod jsonl;
 pub mod model;
@@ -24,7 +25,6 @@ pub mod xml;
 
 mod agreement;
 mod direct;
-mod event_tags;
 mod extras;
 mod gone;
 mod handed;
@@ -37,8 +37,6 @@ mod shown;
 pub mod samples;
 
 pub use agreement::{Agreement, Check, View};
-#[doc(hidden)]
-pub use event_tags::EventTags;
 pub use extras::{Extras, IP_TAG, PORT_TAG, TagTable};
 pub use gone::{Absence, GonePeer};
 pub use handed::{Handed, HandedOver};

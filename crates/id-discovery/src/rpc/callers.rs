@@ -122,6 +122,7 @@ pub(crate) struct Callers {
     handshakes: Handshakes,
     /// The permits of `Tags` requests to wait for sets.
     pub(crate) tag_waits: Arc<Semaphore>,
+    pub(super) watch_slots: super::watch::WatchSlots,
 }
 
 #[derive(Debug)]
@@ -160,7 +161,8 @@ impl Callers {
         };
         let (state, handshakes) = (Arc::new(Mutex::new(state)), Handshakes::default());
         let tag_waits = Arc::new(Semaphore::new(MAX_TAG_WAITS));
-        Self { limits, access, busy, started: Instant::now(), state, handshakes, tag_waits }
+        let (started, watch_slots) = (Instant::now(), Default::default());
+        Self { limits, access, busy, started, state, handshakes, tag_waits, watch_slots }
     }
 
     /// Admits a connection, if the limits allow it. All commands of the data directory's owner share

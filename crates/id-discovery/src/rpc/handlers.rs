@@ -62,6 +62,7 @@ pub struct Responder {
     /// Set once the node has started.
     pub(crate) secrets: Arc<OnceLock<SecretsHandle>>,
     pub(crate) operator_queue: OperatorQueue,
+    pub(crate) subscriptions: tokio::sync::mpsc::Sender<super::subscription::Subscribe>,
     /// The known route to each peer.
     pub routes: Routes,
     /// The state of the hubs, and of the node's own relay.

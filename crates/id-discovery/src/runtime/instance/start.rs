@@ -172,6 +172,7 @@ impl Instance {
             reloads: Reloads::default(),
             secrets: options.secrets.clone(),
             operator_queue,
+            subscriptions: subscriptions.clone(),
             routes: context.routes.clone(),
             hubs,
             max_entries: config.membership.max_entries,
