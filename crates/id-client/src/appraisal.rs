@@ -91,12 +91,11 @@ impl Seeds<'_> {
         before: Option<&StartNode>,
     ) -> Report {
         let sent = self.reports.and_then(|it| it.get(&seed.id)).cloned();
-        if let PeerStatus::Failed { kind, message } = &peer.status {
+        if let Some(error) = &peer.error {
             let known = sent.as_ref().map(|it| it.reading.verdict.clone());
             let doubt =
                 known.or(before.map(StartNode::verdict)).filter(|it| it.standing().is_some());
-            let verdict =
-                doubt.unwrap_or_else(|| Verdict::of_partial(AskError::new(*kind, message)));
+            let verdict = doubt.unwrap_or_else(|| Verdict::of_partial(error.clone()));
             return Report { reading: verdict.into(), states: sent.and_then(|it| it.states) };
         }
         let mut report = match sent {
@@ -118,9 +117,8 @@ impl Seeds<'_> {
         seed: &EndpointAddr,
         before: Option<&StartNode>,
     ) -> Report {
-        let has_failed = |peer: &CrawledPeer| {
-            peer.announcement.is_some() && matches!(peer.status, PeerStatus::Failed { .. })
-        };
+        let has_failed =
+            |peer: &CrawledPeer| peer.announcement.is_some() && peer.status == PeerStatus::Failed;
         if self.is_out_of_time() || !self.report.peers.iter().any(has_failed) {
             return sent;
         }

@@ -13,10 +13,14 @@ const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 #[cfg(all(target_family = "wasm", target_os = "unknown"))]
 const NEVER: Duration = Duration::from_millis(i32::MAX as u64);
 
-/// Returns the Unix time in seconds, or 0 for a clock set before 1970.
+/// Returns the Unix time, or zero for a clock set before 1970.
+pub(crate) fn unix_time() -> Duration {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Returns the Unix time in seconds.
 pub(crate) fn unix_secs() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since_epoch.map_or(0, |duration| duration.as_secs())
+    unix_time().as_secs()
 }
 
 /// Returns the instant `timeout` from now, capped at [`NEVER`].

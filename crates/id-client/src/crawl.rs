@@ -25,10 +25,10 @@ pub use dialled::{DialOutcome, Dialled, FailStage};
 pub use driver::{Crawl, Crawler};
 pub use event::CrawlEvent;
 pub use graph::Graph;
-pub use limits::{Depth, Limits, MAX_ATTEMPTS, MAX_PARKED, MAX_PUT_OFF};
+pub use limits::{Depth, Limits};
 pub use past::{Answer, Named, Past, Use};
 pub use report::{
-    Alone, CrawlReport, CrawledPeer, MAX_ANSWERED_SHARE, MAX_VIA, MIN_ASKED_ALONE, PeerStatus,
-    RejectReason, StopReason, Summary, Told,
+    Alone, CrawlReport, CrawledPeer, PeerStatus, RejectReason, StopReason, Summary, Told,
 };
-pub use state::{Ask, CrawlState, MAX_FORGED};
+#[cfg(any(test, feature = "test-util"))]
+pub(crate) use state::CrawlState;

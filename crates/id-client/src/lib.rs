@@ -4,7 +4,7 @@
 //!
 //! - **List the peers.** `Target::peers` returns a complete list, or fails. `Target::list` also
 //!   returns gone peers, and an incomplete list, so check its [`Verdict`]. Its [`PeerList`] has a
-//!   [`PeerInfo`] for each peer; all three types serialise.
+//!   [`Peer`] for each; all three types serialise.
 //! - **Crawl a network.** `Target::crawl` queries peers breadth first, within [`Limits`] that are
 //!   finite by default. [`Crawler`] has more options: a running [`Crawl`] yields [`CrawlEvent`]s,
 //!   and ends in a [`CrawlReport`] that accounts for every peer found.
@@ -86,23 +86,22 @@ pub use id_proto::{
 };
 pub use iroh;
 pub use standing::{Standing, StandingState};
-pub use target::{PeerInfo, PeerList, Target};
+pub use target::{PeerList, Target};
 pub use verdict::Verdict;
 
 /// The details of reports, resumed crawls, custom transports and endpoint settings.
 ///
 /// - [`Past`] caches the responses of an earlier crawl, to resume or refresh it.
 /// - [`Transport`] abstracts the network for a crawl. The `test-util` feature adds an in-memory
-///   implementation in the `memory` module. [`CrawlState`] is the crawl as a sans-IO state machine.
+///   implementation in the `memory` module.
 pub mod advanced {
     pub use crate::{
         address_policy::AddressPolicy,
         appraisal::Appraisal,
         client::{MAX_ENTRIES, Pong, Session, ToldKeyring, Whoami},
         crawl::{
-            Agreement, Alone, Answer, Ask, Crawl, CrawlState, DialOutcome, Dialled, FailStage,
-            Graph, MAX_ANSWERED_SHARE, MAX_ATTEMPTS, MAX_FORGED, MAX_PARKED, MAX_PUT_OFF, MAX_VIA,
-            MIN_ASKED_ALONE, Named, Past, RejectReason, StopReason, Summary, Told, Use, View,
+            Agreement, Alone, Answer, Crawl, DialOutcome, Dialled, FailStage, Graph, Named, Past,
+            RejectReason, StopReason, Summary, Told, Use, View,
         },
         endpoints::{Endpoints, MAX_DIALLED},
         hubs::connect_direct_first,
@@ -114,7 +113,6 @@ pub mod advanced {
         target::ParseTargetError,
         transport::{PathKind, Reply, Route, Transport},
         verdict::{SecretSwitch, StartNode},
-        verification::{CheckedPage, UncheckedPage},
     };
 }
 

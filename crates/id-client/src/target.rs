@@ -21,7 +21,7 @@ use iroh::{
 };
 use tracing::warn;
 
-pub use self::peer_list::{PeerInfo, PeerList};
+pub use self::peer_list::PeerList;
 use self::{
     fallback::{Candidates, select_fallbacks},
     location::Location,
@@ -134,7 +134,7 @@ impl Target {
     /// Fails like [`Self::list`], and with [`FailKind::Incomplete`] if the list may lack peers, as
     /// that of an isolated or revoked node does. Fails with [`FailKind::Busy`] if an endpoint keeps
     /// calling more than once a second.
-    pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<SignedAnnouncement>, AskError> {
+    pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<crate::Peer>, AskError> {
         let Table { peers, verdict, n_omitted, .. } = self.table(endpoint, Scope::Standing).await?;
         crate::verdict::warn_of_omitted(n_omitted);
         match verdict {
@@ -240,7 +240,10 @@ impl Target {
             };
             match (result, &best) {
                 (Ok(table), _) if table.verdict.is_complete() => {
-                    self.store_fallbacks(&table.peers, candidates);
+                    self.store_fallbacks(
+                        table.peers.iter().map(|it| it.announcement()),
+                        candidates,
+                    );
                     return Ok(table);
                 }
                 (result, None | Some(Err(_))) => best = Some(result),
@@ -297,8 +300,7 @@ impl Target {
 
     /// Warns once if peers may have failed only because of the endpoint's preset.
     fn warn_of_preset_conflict(&self, report: &CrawlReport, endpoint: &Endpoint) {
-        let failed =
-            report.peers.iter().filter(|it| matches!(it.status, PeerStatus::Failed { .. }));
+        let failed = report.peers.iter().filter(|it| it.status == PeerStatus::Failed);
         let mut failed = failed.filter_map(|it| it.announcement.as_ref());
         let mut all = report.peers.iter().filter_map(|it| it.announcement.as_ref());
         let advice = match Hubs::of(endpoint) {

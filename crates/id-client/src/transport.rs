@@ -83,7 +83,8 @@ impl Route {
 }
 
 /// The kind of a connection's path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum PathKind {
     /// A direct path to the peer's address.
     Direct,

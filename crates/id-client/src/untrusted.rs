@@ -2,20 +2,42 @@
 //!
 //! They call the same readers as [`crate::Session`], and fail in the same cases.
 
+use std::time::Duration;
+
 use futures::{Stream, stream};
 use id_proto::{
     BlobKey, DiscoverReport, Explanation, IntroducersReport, NameChange, NamedBlob, NetworkTag,
-    PeersPage, SignedAnnouncement, StatusReport, iroh_base::PublicKey,
+    PeersPage, SignedAnnouncement, StatusReport,
+    iroh_base::{EndpointAddr, PublicKey},
 };
 use tokio::io::AsyncRead;
 
 use crate::{
-    AskError, Whoami,
+    AskError, CrawlReport, Limits, Whoami,
     client::{
         names,
         response::{Page, Pages, ResponseReader},
     },
+    crawl::CrawlState,
 };
+
+/// Returns the report of a crawl whose only `seed` responds with `pages`, and then ends as
+/// `outcome` says.
+pub fn crawl(
+    seed: PublicKey,
+    (pages, outcome): (&[PeersPage], Result<(), AskError>),
+    limits: Limits,
+    network_tag: NetworkTag,
+    now_unix_secs: u64,
+) -> CrawlReport {
+    let mut crawl = CrawlState::new([EndpointAddr::new(seed)], limits, network_tag, None);
+    assert_eq!(crawl.poll().expect("a seed is queried").peer.id, seed);
+    for page in pages {
+        crawl.on_page(seed, page, now_unix_secs);
+    }
+    crawl.on_done(seed, outcome);
+    crawl.finish(Duration::ZERO)
+}
 
 /// Reads the response of `remote` to `Whoami`, like [`crate::Session::whoami`].
 pub async fn whoami(recv: impl AsyncRead + Unpin, remote: PublicKey) -> Result<Whoami, AskError> {

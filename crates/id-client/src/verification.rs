@@ -13,7 +13,7 @@ use crate::entry::{Validator, VerifiedEntry};
 
 /// A page, and the selection of its entries to verify in advance.
 #[derive(Debug)]
-pub struct UncheckedPage {
+pub(crate) struct UncheckedPage {
     page: PeersPage,
     validator: Validator,
     news: BTreeSet<usize>,
@@ -21,7 +21,7 @@ pub struct UncheckedPage {
 
 /// A page, and the entries that were verified in advance. The others are still unchecked.
 #[derive(Debug)]
-pub struct CheckedPage {
+pub(crate) struct CheckedPage {
     pub(crate) page: PeersPage,
     pub(crate) now_unix_secs: u64,
     /// The valid entries, by index in the page.
@@ -61,7 +61,7 @@ impl UncheckedPage {
     }
 
     /// Verifies the selected entries. Blocks for some tens of milliseconds on a full page.
-    pub fn check(self) -> CheckedPage {
+    pub(crate) fn check(self) -> CheckedPage {
         let Self { page, validator, news } = self;
         let items = page.items().enumerate().filter(|(nth, _)| news.contains(nth));
         let (nths, items): (Vec<_>, Vec<_>) = items.unzip();

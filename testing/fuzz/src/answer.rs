@@ -1,17 +1,18 @@
 //! What a client and a crawl make of the bytes that come in answer to a question.
 
-use std::{num::NonZeroUsize, sync::LazyLock, time::Duration};
+use std::{num::NonZeroUsize, sync::LazyLock};
 
 use futures::{FutureExt, StreamExt};
 use id_client::{
-    AskError, CrawlState, FailKind, Limits,
+    AskError, FailKind, Limits,
     untrusted::{
-        blob, change, discovered, explanation, introducers, list_names, list_peers, status, whoami,
+        self, blob, change, discovered, explanation, introducers, list_names, list_peers, status,
+        whoami,
     },
 };
 use id_proto::{
     BlobKey, BlobName, Network, PeersPage,
-    iroh_base::{EndpointAddr, PublicKey, SecretKey},
+    iroh_base::{PublicKey, SecretKey},
     limits::{MAX_ERROR_LEN, MAX_INTRODUCERS},
 };
 
@@ -125,13 +126,8 @@ fn crawl(pages: &[PeersPage], error: Option<AskError>) {
     let max_peers = NonZeroUsize::new(MAX_PEERS).expect("not zero");
     let limits = Limits { max_depth: 0.into(), max_peers, ..Limits::default() };
     let tag = Network::public().tag();
-    let mut crawl = CrawlState::new([EndpointAddr::new(*PEER)], limits, tag, None);
-    assert_eq!(crawl.poll().expect("the seed is asked").peer.id, *PEER);
-    for page in pages {
-        crawl.on_page(*PEER, page, NOW_UNIX_SECS);
-    }
-    crawl.on_done(*PEER, error.map_or(Ok(()), Err));
-    let report = crawl.finish(Duration::ZERO);
+    let response = (pages, error.map_or(Ok(()), Err));
+    let report = untrusted::crawl(*PEER, response, limits, tag, NOW_UNIX_SECS);
     let summary = report.summary();
     assert_eq!(summary.known, report.peers.len());
     assert!(summary.known <= MAX_PEERS);

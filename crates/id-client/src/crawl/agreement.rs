@@ -1,5 +1,7 @@
 //! Consistency of the responders' peer tables.
 
+use serde::{Deserialize, Serialize};
+
 use crate::crawl::{
     graph::Graph,
     report::{CrawlReport, PeerStatus, StopReason},
@@ -8,30 +10,37 @@ use crate::crawl::{
 /// A comparison of the responders' peer tables.
 ///
 /// Peers without a complete response are excluded, since their tables are unknown.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Agreement {
-    /// One view for each responder, in the order of [`CrawlReport::peers`].
-    pub views: Vec<View>,
+    /// Whether the network is partitioned: it has several weakly connected components, or several
+    /// strongly connected ones of two or more peers.
+    ///
+    /// A single peer that lists others but is not yet listed may have just joined, and is not a
+    /// partition. Two peers that list only each other are.
+    pub split: bool,
     /// The sizes of the weakly connected components, largest first.
     pub islands: Vec<usize>,
     /// The sizes of the strongly connected components, largest first.
     pub strong_islands: Vec<usize>,
     /// The number of edges without a reverse edge.
-    pub n_one_way: usize,
-    /// The median age of the responders' entries for each other, in seconds; `None` if there are
-    /// none.
-    pub median_age_secs: Option<u32>,
+    pub one_way_edges: usize,
+    /// The median age of the responders' entries for each other; `None` if there are none.
+    pub median_edge_age_secs: Option<u32>,
     /// The maximum of these ages.
-    pub oldest_age_secs: Option<u32>,
+    pub oldest_edge_age_secs: Option<u32>,
+    /// One view for each responder, sorted by node id.
+    pub views: Vec<View>,
 }
 
 /// One responder's view of the others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct View {
-    /// The responder's index in [`CrawlReport::peers`].
-    pub peer: u32,
+    /// The responder's node id, as 64 hex digits.
+    pub node_id: String,
     /// The number of other responders missing from its table.
-    pub n_missing: usize,
+    pub missing: usize,
+    /// `missing` as a fraction of the other responders, to three decimals; 0 if there are none.
+    pub missing_share: f64,
     /// The index of its component in [`Agreement::islands`].
     pub island: usize,
     /// The index of its component in [`Agreement::strong_islands`].
@@ -39,34 +48,25 @@ pub struct View {
 }
 
 impl Agreement {
-    /// Returns whether the network is partitioned: it has several weakly connected components, or
-    /// several strongly connected ones of two or more peers.
-    ///
-    /// A single peer that lists others but is not yet listed may have just joined, and is not a
-    /// partition. Two peers that list only each other are.
-    pub fn is_split(&self) -> bool {
-        let n_strong = self.strong_islands.iter().filter(|size| **size > 1).count();
-        self.islands.len() > 1 || n_strong > 1
-    }
-
-    /// Returns the fraction of the other responders that `view` lacks, or 0 if there are none.
-    pub fn share_missing(&self, view: &View) -> f64 {
-        view.n_missing as f64 / (self.views.len().max(2) - 1) as f64
-    }
-
-    fn of(graph: &Graph, answered: &[u32]) -> Self {
+    /// Compares the tables of the peers that have `answered`, whose ids `node_id` returns.
+    fn of(graph: &Graph, answered: &[u32], node_id: impl Fn(u32) -> String) -> Self {
         let among = graph.among(answered);
         let (islands, strong_islands) = (among.islands(), among.strong_islands());
         let mut views: Vec<View> = answered
             .iter()
             .map(|peer| View {
-                peer: *peer,
-                n_missing: answered.len() - 1,
+                node_id: node_id(*peer),
+                missing: answered.len() - 1,
+                missing_share: 0.0,
                 island: 0,
                 strong_island: 0,
             })
             .collect();
-        among.edges().iter().for_each(|(from, _)| views[*from as usize].n_missing -= 1);
+        among.edges().iter().for_each(|(from, _)| views[*from as usize].missing -= 1);
+        let n_others = (answered.len().max(2) - 1) as f64;
+        for view in &mut views {
+            view.missing_share = (view.missing as f64 / n_others * 1e3).round() / 1e3;
+        }
         let members = |parts: &[Vec<u32>]| {
             let parts = parts.iter().enumerate();
             let members = parts.flat_map(|(part, members)| members.iter().map(move |m| (*m, part)));
@@ -79,13 +79,15 @@ impl Agreement {
         let is_one_way = |edge: &&(u32, u32)| !among.contains(edge.1, edge.0);
         let mut ages = among.ages_secs().unwrap_or_default().to_vec();
         ages.sort_unstable();
+        let n_strong = strong_islands.iter().filter(|it| it.len() > 1).count();
         Self {
-            median_age_secs: ages.get(ages.len() / 2).copied(),
-            oldest_age_secs: ages.last().copied(),
+            split: islands.len() > 1 || n_strong > 1,
+            median_edge_age_secs: ages.get(ages.len() / 2).copied(),
+            oldest_edge_age_secs: ages.last().copied(),
             views,
             islands: islands.iter().map(Vec::len).collect(),
             strong_islands: strong_islands.iter().map(Vec::len).collect(),
-            n_one_way: among.edges().iter().filter(is_one_way).count(),
+            one_way_edges: among.edges().iter().filter(is_one_way).count(),
         }
     }
 }
@@ -99,7 +101,8 @@ impl CrawlReport {
         let answered = (0u32..).zip(&self.peers);
         let answered = answered.filter(|(_, peer)| peer.status == PeerStatus::Answered);
         let answered: Vec<u32> = answered.map(|(position, _)| position).collect();
-        has_all.then(|| Agreement::of(&self.graph, &answered))
+        let node_id = |at: u32| self.peers[at as usize].node_id.to_string();
+        has_all.then(|| Agreement::of(&self.graph, &answered, node_id))
     }
 }
 
@@ -109,7 +112,7 @@ mod tests {
 
     fn agreement(n: u32, edges: &[(u32, u32)]) -> Agreement {
         let all: Vec<u32> = (0..n).collect();
-        Agreement::of(&Graph::new(n as usize, edges.iter().copied()), &all)
+        Agreement::of(&Graph::new(n as usize, edges.iter().copied()), &all, |at| at.to_string())
     }
 
     fn mesh(members: std::ops::Range<u32>) -> Vec<(u32, u32)> {
@@ -119,9 +122,9 @@ mod tests {
     #[test]
     fn full_mesh_agrees() {
         let agreement = agreement(4, &mesh(0..4));
-        assert!(agreement.views.iter().all(|view| view.n_missing == 0));
-        assert_eq!((&agreement.islands[..], agreement.n_one_way), (&[4][..], 0));
-        assert!(!agreement.is_split());
+        assert!(agreement.views.iter().all(|view| view.missing == 0));
+        assert_eq!((&agreement.islands[..], agreement.one_way_edges), (&[4][..], 0));
+        assert!(!agreement.split);
     }
 
     #[test]
@@ -129,9 +132,9 @@ mod tests {
         let halves = [mesh(0..3), mesh(3..5)].concat();
         let apart = agreement(5, &halves);
         assert_eq!((&apart.islands[..], &apart.strong_islands[..]), (&[3, 2][..], &[3, 2][..]));
-        assert!(apart.is_split());
-        assert_eq!(apart.share_missing(&apart.views[0]), 0.5);
-        assert_eq!((apart.views[4].n_missing, apart.views[4].island), (3, 1));
+        assert!(apart.split);
+        assert_eq!(apart.views[0].missing_share, 0.5);
+        assert_eq!((apart.views[4].missing, apart.views[4].island), (3, 1));
     }
 
     #[test]
@@ -139,31 +142,34 @@ mod tests {
         let stale = [mesh(0..3), mesh(3..5), vec![(0, 4)]].concat();
         let agreement = agreement(5, &stale);
         assert_eq!((agreement.islands.len(), agreement.strong_islands.len()), (1, 2));
-        assert_eq!(agreement.n_one_way, 1);
-        assert!(agreement.is_split());
+        assert_eq!(agreement.one_way_edges, 1);
+        assert!(agreement.split);
     }
 
     #[test]
     fn isolated_peer_is_a_split_but_newcomer_is_not() {
         let newcomer = [mesh(0..3), vec![(3, 0), (3, 1), (3, 2)]].concat();
-        assert!(!agreement(4, &newcomer).is_split());
-        assert!(agreement(4, &mesh(0..3)).is_split());
+        assert!(!agreement(4, &newcomer).split);
+        assert!(agreement(4, &mesh(0..3)).split);
     }
 
     #[test]
     fn ages_cover_only_responders() {
         let aged = [((0, 1), 5), ((1, 0), 90), ((1, 2), 7), ((2, 3), 9000)];
-        let agreement = Agreement::of(&Graph::with_ages(4, aged), &[0, 1, 2]);
-        assert_eq!((agreement.median_age_secs, agreement.oldest_age_secs), (Some(7), Some(90)));
-        let empty = Agreement::of(&Graph::with_ages(1, []), &[0]);
-        assert_eq!((empty.median_age_secs, empty.oldest_age_secs), (None, None));
+        let agreement = Agreement::of(&Graph::with_ages(4, aged), &[0, 1, 2], |at| at.to_string());
+        assert_eq!(
+            (agreement.median_edge_age_secs, agreement.oldest_edge_age_secs),
+            (Some(7), Some(90))
+        );
+        let empty = Agreement::of(&Graph::with_ages(1, []), &[0], |at| at.to_string());
+        assert_eq!((empty.median_edge_age_secs, empty.oldest_edge_age_secs), (None, None));
     }
 
     #[test]
     fn empty_and_single_peer_graphs_agree() {
-        assert!(!agreement(0, &[]).is_split());
+        assert!(!agreement(0, &[]).split);
         let alone = agreement(1, &[]);
-        assert!(!alone.is_split());
-        assert_eq!(alone.share_missing(&alone.views[0]), 0.0);
+        assert!(!alone.split);
+        assert_eq!(alone.views[0].missing_share, 0.0);
     }
 }

@@ -1,6 +1,7 @@
 //! Dial outcomes for each address of a peer.
 
 use id_proto::iroh_base::TransportAddr;
+use serde::{Deserialize, Serialize};
 
 use crate::error::FailKind;
 
@@ -41,23 +42,21 @@ impl DialOutcome {
             Self::Unknown => "unknown",
         }
     }
+
+    /// Parses a name returned by [`Self::as_str`].
+    pub fn from_name(name: &str) -> Option<Self> {
+        let failures = FailKind::ALL.iter().copied().map(Self::Failed);
+        let mut all = [Self::Forbidden, Self::Carried, Self::Unknown].into_iter().chain(failures);
+        all.find(|it| it.as_str() == name)
+    }
 }
 
 /// The stage at which a request failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum FailStage {
     /// No connection was established.
     Connect,
     /// The connection was established, but the response was missing, invalid or incomplete.
     Query,
-}
-
-impl FailStage {
-    /// Returns the stable lower-case name.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Connect => "connect",
-            Self::Query => "query",
-        }
-    }
 }

@@ -5,18 +5,18 @@ use std::{num::NonZeroUsize, time::Duration};
 /// The maximum number of slow dials that continue without a concurrency slot.
 ///
 /// Origin: a crawl of 2,000 peers of which 40 % are dead; each pending dial takes 20 kB.
-pub const MAX_PARKED: usize = 1024;
+pub(super) const MAX_PARKED: usize = 1024;
 
 /// The maximum number of attempts for a peer. Only transient failures
 /// ([`crate::FailKind::is_transient`]) are retried, when no other peer is waiting.
 ///
 /// Origin: a guess; a request that fails twice, a second apart, usually fails again.
-pub const MAX_ATTEMPTS: u8 = 2;
+pub(super) const MAX_ATTEMPTS: u8 = 2;
 
 /// The maximum number of queued retries. Further transient failures are final.
 ///
 /// Origin: as [`MAX_PARKED`]; each stores one bit for each known peer.
-pub const MAX_PUT_OFF: usize = 1024;
+pub(super) const MAX_PUT_OFF: usize = 1024;
 
 /// The bounds of one crawl.
 ///
@@ -35,7 +35,7 @@ pub struct Limits {
     pub max_peers: NonZeroUsize,
     /// The number of concurrent requests. Default: 64.
     ///
-    /// Up to [`MAX_PARKED`] slow dials continue in addition, so that unreachable peers do not delay
+    /// Up to 1,024 slow dials continue in addition, so that unreachable peers do not delay
     /// the others.
     ///
     /// Origin: 16 saturate two cores when every peer responds immediately; more help when some do

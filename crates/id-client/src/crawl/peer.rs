@@ -19,9 +19,9 @@ use crate::{
     error::{AskError, FailKind},
 };
 
-/// A known peer.
+/// The progress of a crawl at one known peer.
 #[derive(Debug, Clone)]
-pub(super) struct Peer {
+pub(super) struct Visit {
     /// The peer's report entry. Its status and `alone` counts are filled in at the end.
     pub(super) report: CrawledPeer,
     pub(super) number: Number,
@@ -128,7 +128,7 @@ impl Numbers {
     }
 }
 
-impl Peer {
+impl Visit {
     pub(super) fn new(
         id: PublicKey,
         number: Number,
@@ -141,6 +141,7 @@ impl Peer {
             age: None,
             verified_age: None,
             status: PeerStatus::NotAsked,
+            error: None,
             stage: None,
             dialled: Box::default(),
             attempts: 0,
@@ -293,11 +294,12 @@ impl CrawledPeer {
     fn end(&mut self, outcome: Result<(), AskError>, is_reached: bool) {
         let stage = if is_reached { FailStage::Query } else { FailStage::Connect };
         self.stage = outcome.is_err().then_some(stage);
-        self.status = PeerStatus::from(outcome);
+        self.status = if outcome.is_ok() { PeerStatus::Answered } else { PeerStatus::Failed };
+        self.error = outcome.err();
     }
 }
 
-impl Peer {
+impl Visit {
     /// Records the addresses of a new dial, filtered by `allows`. Seed addresses are always
     /// allowed.
     pub(super) fn dial(&mut self, allows: impl Fn(&TransportAddr) -> bool) {

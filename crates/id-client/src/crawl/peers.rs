@@ -13,14 +13,14 @@ use std::{
 use hashbrown::HashTable;
 use id_proto::iroh_base::PublicKey;
 
-use crate::crawl::{frontier::Number, peer::Peer};
+use crate::crawl::{frontier::Number, peer::Visit};
 
 /// An index into [`Peers::slots`].
 type Slot = u32;
 
 #[derive(Debug, Default)]
 pub(super) struct Peers {
-    slots: Vec<Peer>,
+    slots: Vec<Visit>,
     by_id: HashTable<Slot>,
     by_number: BTreeMap<Number, Slot>,
     /// Randomly keyed, because remote peers choose the ids.
@@ -36,25 +36,25 @@ impl Peers {
         self.slot(id).is_some()
     }
 
-    pub(super) fn get(&self, id: &impl Borrow<[u8; 32]>) -> Option<&Peer> {
+    pub(super) fn get(&self, id: &impl Borrow<[u8; 32]>) -> Option<&Visit> {
         self.slot(id).map(|slot| &self.slots[slot as usize])
     }
 
-    pub(super) fn get_mut(&mut self, id: &impl Borrow<[u8; 32]>) -> Option<&mut Peer> {
+    pub(super) fn get_mut(&mut self, id: &impl Borrow<[u8; 32]>) -> Option<&mut Visit> {
         self.slot(id).map(|slot| &mut self.slots[slot as usize])
     }
 
-    pub(super) fn numbered(&self, number: Number) -> Option<&Peer> {
+    pub(super) fn numbered(&self, number: Number) -> Option<&Visit> {
         self.by_number.get(&number).map(|slot| &self.slots[*slot as usize])
     }
 
     /// Iterates in arbitrary order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Peer> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Visit> {
         self.slots.iter()
     }
 
     /// Adds a peer, which must not be present.
-    pub(super) fn insert(&mut self, peer: Peer) {
+    pub(super) fn insert(&mut self, peer: Visit) {
         let slot = self.slots.len() as Slot;
         let Self { slots, by_id, hasher, .. } = self;
         let hash = |slot: &Slot| hasher.hash_one(prefix(slots[*slot as usize].id().as_bytes()));
@@ -63,7 +63,7 @@ impl Peers {
         self.slots.push(peer);
     }
 
-    pub(super) fn remove(&mut self, number: Number) -> Option<Peer> {
+    pub(super) fn remove(&mut self, number: Number) -> Option<Visit> {
         let slot = self.by_number.remove(&number)?;
         self.table_entry(slot).remove();
         // `swap_remove` moves the last peer into this slot.
@@ -76,7 +76,7 @@ impl Peers {
     }
 
     /// Returns the peers, sorted by id.
-    pub(super) fn into_sorted(self) -> Vec<Peer> {
+    pub(super) fn into_sorted(self) -> Vec<Visit> {
         let Self { mut slots, by_id, by_number, .. } = self;
         drop((by_id, by_number));
         // Sorting contiguous id prefixes is ten times as fast as comparing ids scattered in memory.
@@ -120,9 +120,9 @@ fn prefix(id: &[u8; 32]) -> u64 {
 }
 
 impl Index<&PublicKey> for Peers {
-    type Output = Peer;
+    type Output = Visit;
 
-    fn index(&self, id: &PublicKey) -> &Peer {
+    fn index(&self, id: &PublicKey) -> &Visit {
         self.get(id).expect("the peer is known")
     }
 }
@@ -139,7 +139,7 @@ mod tests {
     fn removal_keeps_indexes_consistent() {
         let id = |number: Number| SecretKey::from_bytes(&[number as u8; 32]).public();
         let mut peers = Peers::default();
-        (1..=100).for_each(|n| peers.insert(Peer::new(id(n), n, BTreeSet::new(), 0)));
+        (1..=100).for_each(|n| peers.insert(Visit::new(id(n), n, BTreeSet::new(), 0)));
         let is_gone = |number: &Number| number.is_multiple_of(3) || *number == 100;
         for number in (1..=100).filter(is_gone) {
             assert_eq!(peers.remove(number).map(|peer| *peer.id()), Some(id(number)));

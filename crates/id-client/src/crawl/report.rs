@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
+use id_proto::{Peer, SignedAnnouncement, iroh_base::PublicKey};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     crawl::{
@@ -45,9 +46,9 @@ impl CrawlReport {
     pub fn failure(&self) -> Option<AskError> {
         let mut first = None;
         for peer in &self.peers {
-            let error = match &peer.status {
+            let error = match peer.status {
                 PeerStatus::NotAsked => continue,
-                PeerStatus::Failed { kind, message } => AskError::new(*kind, message),
+                PeerStatus::Failed => peer.error.clone()?,
                 PeerStatus::Answered if peer.has_valid_entry() => return None,
                 PeerStatus::Answered => AskError::all_rejected(*peer.rejected.keys().next()?),
             };
@@ -58,17 +59,14 @@ impl CrawlReport {
 
     /// Counts [`CrawlReport::peers`] by status.
     pub fn summary(&self) -> Summary {
-        let count = |wanted: fn(&PeerStatus) -> bool| {
-            self.peers.iter().filter(|peer| wanted(&peer.status)).count()
-        };
-        let answered = count(|status| matches!(status, PeerStatus::Answered));
-        let failed = count(|status| matches!(status, PeerStatus::Failed { .. }));
+        let count = |status| self.peers.iter().filter(|peer| peer.status == status).count();
+        let (answered, failed) = (count(PeerStatus::Answered), count(PeerStatus::Failed));
         Summary {
             known: self.peers.len(),
             asked: answered + failed,
             answered,
             failed,
-            not_asked: count(|status| matches!(status, PeerStatus::NotAsked)),
+            not_asked: count(PeerStatus::NotAsked),
         }
     }
 }
@@ -88,7 +86,7 @@ pub struct Summary {
     pub not_asked: usize,
 }
 
-/// One peer of a report.
+/// A [peer](Self::peer) that a crawl has found, and the outcome of querying it.
 #[derive(Debug, Clone)]
 pub struct CrawledPeer {
     /// The peer's id.
@@ -102,15 +100,17 @@ pub struct CrawledPeer {
     pub verified_age: Option<Duration>,
     /// The outcome of querying the peer.
     pub status: PeerStatus,
+    /// The error, if the request failed.
+    pub error: Option<AskError>,
     /// The stage at which the request failed, if it did.
     pub stage: Option<FailStage>,
     /// The addresses of the last dial and their outcomes; empty if the peer was not dialled.
     pub dialled: Box<[Dialled]>,
-    /// The number of attempts, at most [`crate::MAX_ATTEMPTS`].
+    /// The number of attempts. A transient failure is retried once.
     pub attempts: u8,
     /// Hops from the seeds; a seed has 0.
     pub depth: u32,
-    /// The first [`MAX_VIA`] other peers that listed this one, in order of arrival.
+    /// The first eight other peers that listed this one, in order of arrival.
     pub via: Vec<PublicKey>,
     /// The connection's route, if one was established.
     pub route: Option<Route>,
@@ -121,17 +121,18 @@ pub struct CrawledPeer {
 }
 
 /// A summary of the entries in a peer's response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
     /// The number of other peers listed; the maximum over attempts. Excludes rejected entries, but
     /// includes those dropped for lack of room, which may be unverified.
+    #[serde(rename = "peers")]
     pub n_peers: u64,
     /// The outcomes of the peers that only this peer listed. `None` until the crawl has ended.
     pub alone: Option<Alone>,
 }
 
 /// The outcomes of the peers that only one responder listed, excluding seeds.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alone {
     /// The number of such peers in the report.
     pub known: usize,
@@ -145,24 +146,30 @@ pub struct Alone {
 ///
 /// Origin: a node allows the same number of failed dials for the entries of one introducer. Even an
 /// honest table contains a few dead peers.
-pub const MIN_ASKED_ALONE: usize = 16;
+pub(super) const MIN_ASKED_ALONE: usize = 16;
 /// The threshold for [`Alone::is_barren`], which requires that fewer than one in this many peers
 /// respond. Origin: a guess. It is not zero responses, because a hostile peer can list one
 /// responsive accomplice among its fabricated entries.
-pub const MAX_ANSWERED_SHARE: usize = 16;
+pub(super) const MAX_ANSWERED_SHARE: usize = 16;
 
 impl Alone {
-    /// Returns whether nearly all of these peers failed: at least [`MIN_ASKED_ALONE`] were queried,
-    /// and fewer than one in [`MAX_ANSWERED_SHARE`] responded.
+    /// Returns whether nearly all of these peers failed: at least 16 were queried, and fewer than
+    /// one in 16 responded.
     ///
     /// Such peers may be fabricated, dead or unreachable from here; a crawl cannot tell which.
     pub fn is_barren(&self) -> bool {
-        let n_answered = self.asked - self.failed;
-        self.asked >= MIN_ASKED_ALONE && n_answered * MAX_ANSWERED_SHARE < self.asked
+        let n_answered = self.asked.saturating_sub(self.failed);
+        self.asked >= MIN_ASKED_ALONE && n_answered.saturating_mul(MAX_ANSWERED_SHARE) < self.asked
     }
 }
 
 impl CrawledPeer {
+    /// Returns the peer, unless it is a seed that no response listed. A crawl learns no states, so
+    /// the peer counts as present.
+    pub fn peer(&self) -> Option<Peer> {
+        Some(Peer::new(self.announcement.clone()?).with_ages(self.age, self.verified_age))
+    }
+
     pub(crate) fn has_valid_entry(&self) -> bool {
         self.announcement.is_some() || self.told.is_some_and(|it| it.n_peers > 0)
     }
@@ -175,46 +182,35 @@ impl CrawledPeer {
 
 /// The maximum length of [`CrawledPeer::via`]. Origin: if all n nodes list each other, the report
 /// then stores 8n ids instead of n².
-pub const MAX_VIA: usize = 8;
+pub(super) const MAX_VIA: usize = 8;
 
 /// The outcome of querying a peer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum PeerStatus {
     /// The peer sent a complete response.
     Answered,
     /// The request failed. Entries received before the failure are in the report.
-    Failed {
-        /// The machine-readable kind.
-        kind: FailKind,
-        /// A human-readable description. It may quote the peer: sanitize it before printing.
-        message: String,
-    },
+    Failed,
     /// The peer is beyond the depth limit, or the crawl ended first.
+    #[default]
     NotAsked,
 }
 
 impl PeerStatus {
     /// Returns the stable lower-case name.
-    pub fn as_str(&self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Answered => "answered",
-            Self::Failed { .. } => "failed",
+            Self::Failed => "failed",
             Self::NotAsked => "not_asked",
         }
     }
 }
 
-impl From<Result<(), AskError>> for PeerStatus {
-    fn from(outcome: Result<(), AskError>) -> Self {
-        match outcome {
-            Ok(()) => Self::Answered,
-            Err(AskError { kind, message }) => Self::Failed { kind, message },
-        }
-    }
-}
-
 /// The reason why a crawl ended early.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum StopReason {
     /// More than [`Limits::max_peers`] peers were found. The peers within the limit were still

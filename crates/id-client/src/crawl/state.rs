@@ -20,7 +20,8 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
 
-pub use entries::MAX_FORGED;
+#[cfg(test)]
+pub(super) use entries::MAX_FORGED;
 
 use self::{held::BaselineCache, tags::MissingTags};
 use crate::{
@@ -31,7 +32,7 @@ use crate::{
         frontier::{Claim, Frontier, Number, Outcome, Position},
         limits::{Depth, Limits, MAX_PARKED},
         past::{Answer, Recording},
-        peer::{InFlight, Peer, Progress},
+        peer::{InFlight, Progress, Visit},
         peers::Peers,
         report::{CrawlReport, CrawledPeer, StopReason},
     },
@@ -55,7 +56,7 @@ const OWN_NUMBER: Number = 0;
 ///
 /// Input for a peer without a request in flight is ignored.
 #[derive(Debug)]
-pub struct CrawlState {
+pub(crate) struct CrawlState {
     limits: Limits,
     /// The tags of the network's current and other secrets.
     network_tags: Arc<[NetworkTag]>,
@@ -94,14 +95,14 @@ pub struct CrawlState {
 
 /// A request that the driver must send.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ask {
+pub(crate) struct Ask {
     /// The peer, with its allowed announced addresses and any given with a seed. It may have none,
     /// in which case the transport must look it up.
-    pub peer: EndpointAddr,
+    pub(crate) peer: EndpointAddr,
     /// Hops from the seeds.
-    pub depth: u32,
+    pub(crate) depth: u32,
     /// The attempt's number, starting at 1.
-    pub attempt: u8,
+    pub(crate) attempt: u8,
 }
 
 impl CrawlState {
@@ -109,7 +110,7 @@ impl CrawlState {
     ///
     /// Entries with a tag other than `network_tag` are rejected. A node that crawls its own network
     /// passes `own_id`, which is neither queried nor listed.
-    pub fn new(
+    pub(crate) fn new(
         seeds: impl IntoIterator<Item = EndpointAddr>,
         limits: Limits,
         network_tag: NetworkTag,
@@ -152,7 +153,7 @@ impl CrawlState {
     ///
     /// Addresses given with seeds bypass it, and a seed that announces local addresses opens their
     /// scopes.
-    pub fn address_policy(self, policy: AddressPolicy) -> Self {
+    pub(crate) fn address_policy(self, policy: AddressPolicy) -> Self {
         Self { address_policy: policy, ..self }
     }
 
@@ -160,7 +161,7 @@ impl CrawlState {
     ///
     /// A peer whose addresses are all forbidden is skipped, and fails with
     /// [`FailKind::ForbiddenAddress`]; see [`CrawlState::undialled`].
-    pub fn poll(&mut self) -> Option<Ask> {
+    pub(crate) fn poll(&mut self) -> Option<Ask> {
         loop {
             if self.stopped_by.is_some() || self.is_busy() {
                 return None;
@@ -205,7 +206,7 @@ impl CrawlState {
     }
 
     /// Takes the events of the peers that [`CrawlState::poll`] skipped.
-    pub fn undialled(&mut self) -> Vec<CrawlEvent> {
+    pub(crate) fn undialled(&mut self) -> Vec<CrawlEvent> {
         std::mem::take(&mut self.undialled)
     }
 
@@ -213,7 +214,7 @@ impl CrawlState {
     ///
     /// The request continues, but frees its concurrency slot unless [`MAX_PARKED`] others have.
     /// With unlimited depth, deeper levels stop waiting for it.
-    pub fn on_slow(&mut self, from: PublicKey) {
+    pub(crate) fn on_slow(&mut self, from: PublicKey) {
         let peer = self.peers.get(&from).map(|peer| &peer.progress);
         if let Some(Progress::InFlight(in_flight)) = peer
             && self.n_parked < MAX_PARKED
@@ -237,7 +238,7 @@ impl CrawlState {
     }
 
     /// Reports that the connection to `from` is established.
-    pub fn on_connected(&mut self, from: PublicKey, route: Route) {
+    pub(crate) fn on_connected(&mut self, from: PublicKey, route: Route) {
         self.park(from, false);
         let Some(peer) = self.peers.get_mut(&from) else { return };
         if let Progress::InFlight(in_flight) = &mut peer.progress {
@@ -247,7 +248,7 @@ impl CrawlState {
     }
 
     /// Reports the addresses of the connection's paths to `from`.
-    pub fn on_paths(&mut self, from: PublicKey, addrs: Vec<TransportAddr>) {
+    pub(crate) fn on_paths(&mut self, from: PublicKey, addrs: Vec<TransportAddr>) {
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.is_asking()) {
             peer.reached_by(addrs);
         }
@@ -257,8 +258,12 @@ impl CrawlState {
     /// kept.
     ///
     /// A transient failure is retried when no other peer is waiting, for at most
-    /// [`MAX_ATTEMPTS`](crate::MAX_ATTEMPTS) attempts in total.
-    pub fn on_done(&mut self, from: PublicKey, outcome: Result<(), AskError>) -> Vec<CrawlEvent> {
+    /// `MAX_ATTEMPTS` attempts in total.
+    pub(crate) fn on_done(
+        &mut self,
+        from: PublicKey,
+        outcome: Result<(), AskError>,
+    ) -> Vec<CrawlEvent> {
         if let Err(error) = &outcome
             && self.may_retry(&from, error)
         {
@@ -275,7 +280,7 @@ impl CrawlState {
 
     /// Ends the crawl early, unless it is already done. Requests in flight fail as described by
     /// [`StopReason`].
-    pub fn stop(&mut self, reason: StopReason) -> Vec<CrawlEvent> {
+    pub(crate) fn stop(&mut self, reason: StopReason) -> Vec<CrawlEvent> {
         if self.is_done() {
             return Vec::new();
         }
@@ -295,32 +300,32 @@ impl CrawlState {
     }
 
     /// Returns whether the crawl was stopped, or has no queued peers and no requests in flight.
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.stopped_by.is_some() || self.frontier.is_empty()
     }
 
     /// Returns whether a request to `peer` is in flight.
-    pub fn is_asking(&self, peer: &PublicKey) -> bool {
-        self.peers.get(peer).is_some_and(Peer::is_asking)
+    pub(crate) fn is_asking(&self, peer: &PublicKey) -> bool {
+        self.peers.get(peer).is_some_and(Visit::is_asking)
     }
 
     /// Returns the current report entry for `peer`.
-    pub fn peer(&self, peer: &PublicKey) -> Option<CrawledPeer> {
+    pub(crate) fn peer(&self, peer: &PublicKey) -> Option<CrawledPeer> {
         self.peers.get(peer).map(|known| known.clone().into_report(None))
     }
 
     /// Returns the newest announcement of `peer` seen so far.
-    pub fn announcement(&self, peer: &PublicKey) -> Option<&SignedAnnouncement> {
+    pub(crate) fn announcement(&self, peer: &PublicKey) -> Option<&SignedAnnouncement> {
         self.peers.get(peer)?.report.announcement.as_ref()
     }
 
     /// Returns the reason why the crawl was stopped, if it was.
-    pub fn stopped_by(&self) -> Option<StopReason> {
+    pub(crate) fn stopped_by(&self) -> Option<StopReason> {
         self.stopped_by
     }
 
     /// Returns the report. An unfinished crawl is marked [`StopReason::Interrupted`].
-    pub fn finish(mut self, duration: Duration) -> CrawlReport {
+    pub(crate) fn finish(mut self, duration: Duration) -> CrawlReport {
         self.stop(StopReason::Interrupted);
         let mut alone = BTreeMap::new();
         self.peers.iter().for_each(|peer| peer.count_alone(&mut alone));
@@ -425,7 +430,7 @@ impl CrawlState {
 
     fn insert(&mut self, id: PublicKey, seed_addrs: BTreeSet<TransportAddr>, depth: u32) -> Number {
         self.last_number += 1;
-        self.peers.insert(Peer::new(id, self.last_number, seed_addrs, depth));
+        self.peers.insert(Visit::new(id, self.last_number, seed_addrs, depth));
         self.last_number
     }
 

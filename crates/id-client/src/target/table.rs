@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt};
-use id_proto::{SignedAnnouncement, StatedPeer, iroh_base::EndpointAddr};
+use id_proto::{Peer, SignedAnnouncement, StatedPeer, iroh_base::EndpointAddr};
 
 use crate::{
     AskError, FailKind, Reply, StartNode, Verdict,
@@ -21,7 +21,7 @@ use crate::{
 const RATE_LIMIT_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) struct Table {
-    pub(super) peers: Vec<SignedAnnouncement>,
+    pub(super) peers: Vec<Peer>,
     /// The suspected and gone peers.
     pub(super) states: Vec<StatedPeer<SignedAnnouncement>>,
     /// Never [`Verdict::Failed`].
@@ -75,7 +75,7 @@ impl Table {
             && let Some(entry) = entries.next().await
         {
             match entry {
-                Ok(entry) => peers.push(entry.announcement),
+                Ok(entry) => peers.push(Peer::from(entry)),
                 Err(error) if peers.is_empty() => return Err(error),
                 Err(error) => failure = Some(Verdict::of_partial(error)),
             }

@@ -86,7 +86,7 @@ async fn lost_response_fails_at_query_stage() {
     let first = MetaResponse::Peers(page(3, true));
     let server = Server::scripted(Script::new([first], End::Reset)).await;
     let peer = crawled(server.addr()).await;
-    let PeerStatus::Failed { kind, .. } = peer.status else { panic!("it was lost") };
+    let kind = peer.error.as_ref().expect("it was lost").kind;
     assert_eq!((kind, peer.stage), (FailKind::Lost, Some(FailStage::Query)));
     assert_eq!(outcomes(&peer), all_of(&server.addr().addrs, DialOutcome::Carried));
     assert_eq!(peer.attempts, 2);
@@ -114,4 +114,7 @@ fn outcome_names_are_stable() {
     assert_eq!(DialOutcome::Failed(FailKind::Refused).as_str(), "refused");
     assert_eq!(DialOutcome::Carried.as_str(), "carried");
     assert_eq!(DialOutcome::Unknown.as_str(), "unknown");
+    assert_eq!(DialOutcome::from_name("refused"), Some(DialOutcome::Failed(FailKind::Refused)));
+    assert_eq!(DialOutcome::from_name("forbidden_address"), Some(DialOutcome::Forbidden));
+    assert_eq!(DialOutcome::from_name("unheard_of"), None);
 }

@@ -441,16 +441,11 @@ async fn excess_page_is_too_large() {
 async fn duplicate_entry_fails_but_keeps_earlier_entries() {
     let honest = network(2, &[(0, 1), (0, 1)]).await;
     let report = crawl(&honest, Limits::default()).await;
-    let status = |server: &Server| {
-        let peer = report.peers.iter().find(|peer| peer.node_id == server.id());
-        peer.map(|peer| peer.status.clone()).unwrap()
-    };
-    let PeerStatus::Failed { kind, message } = status(&honest[0]) else {
-        panic!("it repeated itself");
-    };
-    assert_eq!(kind, FailKind::Protocol);
-    assert!(message.contains("duplicate entry"), "{message}");
-    assert_eq!(status(&honest[1]), PeerStatus::Answered);
+    let peer = |server: &Server| report.peers.iter().find(|it| it.node_id == server.id()).unwrap();
+    let error = peer(&honest[0]).error.as_ref().expect("it repeated itself");
+    assert_eq!(error.kind, FailKind::Protocol);
+    assert!(error.message.contains("duplicate entry"), "{error}");
+    assert_eq!(peer(&honest[1]).status, PeerStatus::Answered);
     close_all(honest).await;
 }
 

@@ -17,13 +17,13 @@ use crate::{
 
 impl CrawlState {
     /// Records responses for [`CrawlState::take_answer`], up to `max_named` entries in total.
-    pub fn keep_answers(self, max_named: usize) -> Self {
+    pub(crate) fn keep_answers(self, max_named: usize) -> Self {
         Self { room_for_named: max_named, ..self }
     }
 
     /// Takes the recorded, possibly partial response of `peer`. Cached responses are not recorded
     /// again.
-    pub fn take_answer(&mut self, peer: &PublicKey) -> Option<Answer> {
+    pub(crate) fn take_answer(&mut self, peer: &PublicKey) -> Option<Answer> {
         self.kept.remove(peer)
     }
 
@@ -31,7 +31,7 @@ impl CrawlState {
     ///
     /// Call this for a request from [`CrawlState::poll`], either instead of sending it or with the
     /// error `failed`.
-    pub fn on_recalled(
+    pub(crate) fn on_recalled(
         &mut self,
         from: PublicKey,
         past: &Past,

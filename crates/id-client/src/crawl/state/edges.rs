@@ -7,7 +7,7 @@ use id_proto::iroh_base::PublicKey;
 use crate::crawl::{
     frontier::Number,
     graph::Graph,
-    peer::{Numbers, Peer},
+    peer::{Numbers, Visit},
     state::CrawlState,
 };
 
@@ -50,7 +50,7 @@ impl CrawlState {
     }
 
     /// Builds the graph over `peers`, omitting edges to evicted peers.
-    pub(super) fn graph(&self, peers: &[Peer]) -> Graph {
+    pub(super) fn graph(&self, peers: &[Visit]) -> Graph {
         let positions: HashMap<Number, u32> = match self.named.is_empty() {
             true => HashMap::new(),
             false => peers.iter().map(|peer| peer.number).zip(0..).collect(),

@@ -8,7 +8,7 @@ use crate::{
     crawl::{
         event::CrawlEvent,
         frontier::Number,
-        peer::{Peer, Progress},
+        peer::{Progress, Visit},
         report::{CrawledPeer, RejectReason},
         state::{CrawlState, OWN_NUMBER},
     },
@@ -20,13 +20,13 @@ use crate::{
 /// The maximum number of forged or malformed entries in one response. Beyond it, the request fails.
 ///
 /// Origin: an honest node sends none, and rejecting 1,000 costs about 40 ms.
-pub const MAX_FORGED: u64 = 1000;
+pub(in crate::crawl) const MAX_FORGED: u64 = 1000;
 
 impl CrawlState {
     /// Selects the entries of `page` to verify, possibly on another thread, before
     /// [`CrawlState::on_checked_page`]. These are the announcements not yet held, as far as there
     /// is room for new peers.
-    pub fn look_at(&self, page: PeersPage, now_unix_secs: u64) -> UncheckedPage {
+    pub(crate) fn look_at(&self, page: PeersPage, now_unix_secs: u64) -> UncheckedPage {
         let room = self.limits.max_peers.get().saturating_sub(self.peers.len());
         let is_news = |item: Result<&[u8], DecodeError>| {
             let entry = item.and_then(SealedEntry::decode);
@@ -41,7 +41,7 @@ impl CrawlState {
     ///
     /// If the page violates the protocol, the request ends and [`CrawlState::is_asking`] returns
     /// `false`. The entries before the violation are kept, since each is signed by its author.
-    pub fn on_page(
+    pub(crate) fn on_page(
         &mut self,
         from: PublicKey,
         page: &PeersPage,
@@ -51,7 +51,11 @@ impl CrawlState {
     }
 
     /// Like [`CrawlState::on_page`], but skips the verification that was already done.
-    pub fn on_checked_page(&mut self, from: PublicKey, page: CheckedPage) -> Vec<CrawlEvent> {
+    pub(crate) fn on_checked_page(
+        &mut self,
+        from: PublicKey,
+        page: CheckedPage,
+    ) -> Vec<CrawlEvent> {
         let CheckedPage { page, now_unix_secs, mut good } = page;
         self.take_page(from, &page, now_unix_secs, |nth| good.remove(&nth))
     }
@@ -118,7 +122,7 @@ impl CrawlState {
         id: PublicKey,
         entry: SealedEntry<'_>,
     ) -> Result<Vec<CrawlEvent>, RejectReason> {
-        let Peer { number, report, .. } = &self.peers[&id];
+        let Visit { number, report, .. } = &self.peers[&id];
         let (number, held) = (*number, report.announcement.as_ref());
         held.map_or(Ok(()), |held| validator.check(held.statement()))?;
         if let Err(broken) = self.count(from, id, number) {
@@ -245,7 +249,7 @@ impl CrawlState {
 
     /// Records that `from` listed `id`, which may reduce the depth of `id`.
     pub(super) fn name(&mut self, id: PublicKey, from: PublicKey, claims: Claims) {
-        let Peer { report: CrawledPeer { depth, .. }, number: introducer, .. } = self.peers[&from];
+        let Visit { report: CrawledPeer { depth, .. }, number: introducer, .. } = self.peers[&from];
         let depth = depth + 1;
         let peer = self.peers.get_mut(&id).expect("the peer is known");
         let number = peer.number;

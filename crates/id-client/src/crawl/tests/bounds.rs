@@ -6,7 +6,8 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::{
-    CrawlEvent, FailKind, MAX_PARKED, StopReason,
+    CrawlEvent, FailKind, StopReason,
+    crawl::limits::MAX_PARKED,
     memory::{Behaviour, Lie},
 };
 
@@ -23,10 +24,7 @@ fn seconds(timeout: u64, ask_timeout: u64) -> Limits {
 }
 
 fn failed_by(peer: &CrawledPeer) -> Option<FailKind> {
-    match peer.status {
-        PeerStatus::Failed { kind, .. } => Some(kind),
-        _ => None,
-    }
+    peer.error.as_ref().map(|it| it.kind)
 }
 
 #[tokio::test]

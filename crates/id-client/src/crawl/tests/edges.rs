@@ -60,7 +60,7 @@ async fn agreement_needs_responses_and_complete_graph() {
     let network = MemoryNetwork::ring(6).with(3, Behaviour::Refuses);
     let agreement = crawl(&network, with_edges(100)).await.agreement().unwrap();
     assert_eq!(agreement.views.len(), report_answered(&network).await);
-    assert!(agreement.views.iter().all(|view| view.n_missing > 0));
+    assert!(agreement.views.iter().all(|view| view.missing > 0));
     assert_eq!(crawl(&network, unlimited()).await.agreement(), None);
     assert_eq!(crawl(&network, with_edges(1)).await.agreement(), None);
     let full = crawl(&network, Limits { max_peers: n(2), ..with_edges(100) }).await;

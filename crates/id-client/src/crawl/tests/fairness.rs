@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::{Alone, CrawlEvent, MIN_ASKED_ALONE, StopReason, Told, memory::Behaviour};
+use crate::{
+    Alone, CrawlEvent, StopReason, Told, crawl::report::MIN_ASKED_ALONE, memory::Behaviour,
+};
 
 /// A network with the hostile seed 0 and the honest seed 1. Honest peers follow from index 2, all
 /// listed by 1. The last peers are fabricated: silent, and listed only by 0.

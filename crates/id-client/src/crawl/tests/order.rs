@@ -92,7 +92,7 @@ async fn via_lists_other_introducers() {
 async fn via_is_bounded() {
     let network = MemoryNetwork::star(30);
     let report = crawl(&network, unlimited()).await;
-    assert_eq!(peer(&network, &report, 0).via.len(), crate::MAX_VIA);
+    assert_eq!(peer(&network, &report, 0).via.len(), crate::crawl::report::MAX_VIA);
 }
 
 #[tokio::test]

@@ -25,6 +25,7 @@ const ROOM: usize = 100_000;
 struct Outline {
     announcement: Option<SignedAnnouncement>,
     status: PeerStatus,
+    error: Option<crate::AskError>,
     depth: u32,
     via: BTreeSet<PublicKey>,
     is_reached: bool,
@@ -35,7 +36,8 @@ struct Outline {
 fn said(report: &CrawlReport) -> (BTreeMap<PublicKey, Outline>, Vec<(u32, u32)>) {
     let said = |peer: &CrawledPeer| Outline {
         announcement: peer.announcement.clone(),
-        status: peer.status.clone(),
+        status: peer.status,
+        error: peer.error.clone(),
         depth: peer.depth,
         via: peer.via.iter().copied().collect(),
         is_reached: peer.route.is_some(),

@@ -6,15 +6,13 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::{
-    CrawlEvent, FailKind, MAX_ATTEMPTS, MAX_PUT_OFF,
+    CrawlEvent, FailKind,
+    crawl::limits::{MAX_ATTEMPTS, MAX_PUT_OFF},
     memory::{self, Behaviour, Lie},
 };
 
 fn kind(peer: &CrawledPeer) -> Option<FailKind> {
-    match peer.status {
-        PeerStatus::Failed { kind, .. } => Some(kind),
-        _ => None,
-    }
+    peer.error.as_ref().map(|it| it.kind)
 }
 
 /// Returns the number of requests to peer `i`.

@@ -8,9 +8,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    AskError, CheckedPage, CrawlEvent, CrawlState, FailKind, MAX_ATTEMPTS, MAX_ENTRIES, Reply,
-    StopReason, Transport,
+    AskError, CrawlEvent, FailKind, MAX_ENTRIES, Reply, StopReason, Transport,
+    crawl::{CrawlState, limits::MAX_ATTEMPTS},
     memory::{Lie, random_edges},
+    verification::CheckedPage,
 };
 
 /// A network and a schedule of events.
@@ -191,10 +192,12 @@ fn play(scenario: &Scenario) -> (MemoryNetwork, CrawlReport, Vec<CrawlEvent>) {
     (network, report, events)
 }
 
+type Outcome = (PeerStatus, Option<AskError>);
+
 /// Returns the parts of a report that do not depend on when the network was created.
-fn outline(report: &CrawlReport) -> Vec<(PublicKey, u32, Vec<PublicKey>, PeerStatus)> {
+fn outline(report: &CrawlReport) -> Vec<(PublicKey, u32, Vec<PublicKey>, Outcome)> {
     let peers = report.peers.iter();
-    peers.map(|p| (p.node_id, p.depth, p.via.clone(), p.status.clone())).collect()
+    peers.map(|p| (p.node_id, p.depth, p.via.clone(), (p.status, p.error.clone()))).collect()
 }
 
 proptest! {
@@ -249,7 +252,7 @@ proptest! {
             let (report, _) = Play::new(scenario, &network, When::InTurn).run();
             let counts = report.peers.iter().map(|peer| {
                 let told = peer.told.map(|told| told.n_peers);
-                (peer.node_id, (told, peer.rejected.clone(), peer.status.clone()))
+                (peer.node_id, (told, peer.rejected.clone(), peer.status, peer.error.clone()))
             });
             let attempts = report.peers.iter().all(|peer| {
                 let is_asked = peer.status != PeerStatus::NotAsked;

@@ -9,7 +9,8 @@ use id_proto::{
 
 use super::*;
 use crate::{
-    AddressPolicy, CrawlEvent, DialOutcome, FailKind, FailStage, MAX_FORGED, RejectReason,
+    AddressPolicy, CrawlEvent, DialOutcome, FailKind, FailStage, RejectReason,
+    crawl::state::MAX_FORGED,
     memory::{self, Behaviour, Lie},
 };
 
@@ -173,9 +174,7 @@ async fn entries_survive_disconnect() {
     let network = MemoryNetwork::star(10).with_page_len(3).with(0, Behaviour::HangsUpAfter(2));
     let report = crawl(&network, depth(0.into())).await;
     assert_eq!(known(&network, &report), BTreeSet::from([0, 1, 2, 3, 4, 5]));
-    let PeerStatus::Failed { kind, .. } = peer(&network, &report, 0).status else {
-        panic!("the seed hung up");
-    };
+    let kind = peer(&network, &report, 0).error.as_ref().expect("the seed hung up").kind;
     assert_eq!(kind, FailKind::Lost);
 }
 
@@ -205,9 +204,7 @@ async fn too_many_forgeries_end_request() {
     let liar = MemoryNetwork::star(3).with_page_len(100);
     let liar = (0..2 * MAX_FORGED).fold(liar, |network, _| network.with_lie(1, Lie::Malformed));
     let report = crawl(&liar, unlimited()).await;
-    let PeerStatus::Failed { kind, .. } = peer(&liar, &report, 1).status else {
-        panic!("the forger was heard out");
-    };
+    let kind = peer(&liar, &report, 1).error.as_ref().expect("the forger was heard out").kind;
     assert_eq!(kind, FailKind::Protocol);
     assert_eq!(peer(&liar, &report, 1).rejected[&RejectReason::Malformed], MAX_FORGED + 1);
     assert_eq!(report.summary().answered, 2);
@@ -227,10 +224,6 @@ fn naming(addrs: &[&str]) -> (MemoryNetwork, PublicKey) {
     (network.with_item(0, item(&signed)), stranger.public())
 }
 
-fn status_of(report: &CrawlReport, id: PublicKey) -> PeerStatus {
-    report.peers.iter().find(|peer| peer.node_id == id).unwrap().status.clone()
-}
-
 #[tokio::test]
 async fn forbidden_addresses_fail_without_dial() {
     let public = AddressPolicy::new(&Network::public());
@@ -247,11 +240,8 @@ async fn forbidden_addresses_fail_without_dial() {
         assert_eq!(failed, [(stranger, FailKind::ForbiddenAddress)], "{addr}");
         let report = crawl.finish().await;
         assert_adds_up(&report);
-        let is_forbidden = |status| match status {
-            PeerStatus::Failed { kind, .. } => kind == FailKind::ForbiddenAddress,
-            _ => false,
-        };
-        assert!(is_forbidden(status_of(&report, stranger)));
+        let error = report.peers.iter().find(|it| it.node_id == stranger).unwrap().error.as_ref();
+        assert_eq!(error.unwrap().kind, FailKind::ForbiddenAddress);
         assert_eq!(
             report.summary().answered,
             2,
