@@ -3,34 +3,33 @@
 mod difference;
 mod document;
 
-use id_render::model;
+use std::borrow::Cow;
+
+pub(crate) use id_render::MAX_EDGES;
+use id_render::Row;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
     difference::{Change, Difference, EdgeDifference, FIELDS, doubts},
-    document::{Document, Peer, read},
+    document::read,
 };
-
-/// Maximum number of edges kept and printed. Origin: a full mesh of 1,000 peers, the default of
-/// `--max-peers`; 160 MB as JSON.
-pub(crate) const MAX_EDGES: usize = 1_000_000;
 
 /// A change to report.
 #[derive(Debug, Clone)]
 pub(crate) enum News {
     /// Known in the first round.
-    Known(Box<model::Peer>),
+    Known(Box<Row>),
     /// A new or returning peer.
-    Came(Box<model::Peer>),
+    Came(Box<Row>),
     Went {
         /// Its last known state.
-        peer: Peer,
+        peer: Row,
         /// The error of its query; `None` if no node lists it any more.
-        error: Option<&'static str>,
+        error: Option<Cow<'static, str>>,
     },
     Changed {
         /// Its current state.
-        peer: Peer,
+        peer: Row,
         changes: Vec<Change>,
     },
     Service(ServiceHealth),

@@ -1,8 +1,8 @@
 //! The selection of peers by `--status` and `--tag`, for every source and format.
 
 use clap::ValueEnum;
-use id_client::id_proto::TagFilter;
-use id_render::{Document, Extras, GonePeer, Peer, Status};
+use id_client::{PeerStatus, id_proto::TagFilter};
+use id_render::{Document, Row};
 
 /// A status to filter by: the outcome of a query, or a word of the table's STATUS column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -41,12 +41,12 @@ impl Only {
         }
     }
 
-    fn is_of(self, peer: &Peer, extras: &Extras) -> bool {
+    fn is_of(self, peer: &Row) -> bool {
         match self {
-            Self::Answered => peer.status == Status::Answered,
-            Self::Failed => peer.status == Status::Failed,
-            Self::NotAsked => peer.status == Status::NotAsked,
-            _ => self.presence() == Some(&*peer.presence(extras)),
+            Self::Answered => peer.status == PeerStatus::Answered,
+            Self::Failed => peer.status == PeerStatus::Failed,
+            Self::NotAsked => peer.status == PeerStatus::NotAsked && !peer.is_gone(),
+            _ => self.presence() == Some(&*peer.presence()),
         }
     }
 }
@@ -61,40 +61,25 @@ pub(crate) struct PeerFilter {
 }
 
 impl PeerFilter {
-    pub(crate) fn is_of(&self, peer: &Peer, extras: &Extras) -> bool {
-        let has_status =
-            self.status.is_empty() || self.status.iter().any(|only| only.is_of(peer, extras));
-        has_status && extras.matches(peer, &self.tags)
-    }
-
-    fn is_of_gone(&self, peer: &GonePeer) -> bool {
-        let is_its = |only: &Only| only.presence() == Some(&peer.presence());
-        (self.status.is_empty() || self.status.iter().any(is_its)) && peer.matches(&self.tags)
+    pub(crate) fn is_of(&self, peer: &Row) -> bool {
+        let has_status = self.status.is_empty() || self.status.iter().any(|only| only.is_of(peer));
+        has_status && peer.matches(&self.tags)
     }
 
     /// Returns a warning if the tags select no peer, and were probably meant to allow one of several
     /// values.
-    pub(crate) fn mistake(&self, document: &Document, extras: &Extras) -> Option<String> {
-        let gone = || extras.absence.iter().flat_map(|it| &it.gone);
-        if document.peers.iter().any(|it| extras.matches(it, &self.tags))
-            || gone().any(|it| it.matches(&self.tags))
-        {
+    pub(crate) fn mistake(&self, document: &Document) -> Option<String> {
+        let all = || document.peers.iter().chain(document.gone());
+        if all().any(|it| it.matches(&self.tags)) {
             return None;
         }
-        let all = || {
-            document
-                .peers
-                .iter()
-                .filter_map(|it| extras.tags_of(it))
-                .chain(gone().map(|it| &it.tags))
-        };
         let required: Vec<_> = self.tags.iter().flat_map(TagFilter::required).collect();
         let lists_values = |&(key, value): &(&str, Option<&str>)| {
             let Some(value) = value else { return false };
             let is_other_value = |other: &(&str, Option<&str>)| match *other {
                 (other_key, Some(other)) => other_key == key && other != value,
                 // In `role=web,batch`, the second value is read as a key.
-                (word, None) => all().any(|tags| tags.get(key).is_some_and(|it| it == word)),
+                (word, None) => all().any(|it| it.tag(key) == Some(word)),
             };
             value.contains('|') || required.iter().any(is_other_value)
         };
@@ -106,7 +91,7 @@ impl PeerFilter {
     }
 
     /// Removes the peers that do not match.
-    pub(crate) fn apply(&self, document: &mut Document, extras: &mut Extras) {
-        document.retain(extras, |peer, extras| self.is_of(peer, extras), |it| self.is_of_gone(it));
+    pub(crate) fn apply(&self, document: &mut Document) {
+        document.retain(|peer| self.is_of(peer));
     }
 }

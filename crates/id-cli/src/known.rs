@@ -15,7 +15,7 @@ use id_client::{
 };
 
 use id_discovery::daemon::Roster;
-use id_render::{Document, Peer, sanitize, text::short_id};
+use id_render::{Document, Row, sanitize, text::short_id};
 
 use crate::{clock::unix_now, exit::CliError, stderr};
 
@@ -381,10 +381,10 @@ impl Node {
 
 /// Returns the addresses that the crawl dialled, which passed its policy; else the announced ones
 /// that `policy` allows.
-fn addr(peer: &Peer, policy: &AddressPolicy) -> Option<EndpointAddr> {
+fn addr(peer: &Row, policy: &AddressPolicy) -> Option<EndpointAddr> {
     let id: PublicKey = peer.node_id.parse().ok()?;
-    let dialled = peer.dialled.iter().filter(|it| it.outcome != "forbidden_address");
-    let dialled: Vec<_> = dialled.filter_map(|it| transport(&it.addr)).collect();
+    let dialled = peer.dialled.iter().filter(|it| it.outcome.as_str() != "forbidden_address");
+    let dialled: Vec<_> = dialled.map(|it| it.addr.clone()).collect();
     if !dialled.is_empty() {
         return Some(EndpointAddr::from_parts(id, dialled));
     }
@@ -394,9 +394,9 @@ fn addr(peer: &Peer, policy: &AddressPolicy) -> Option<EndpointAddr> {
 
 /// Returns the addresses at which a start node was dialled, or those that it announces if it runs
 /// on this machine.
-fn seed_addr(peer: &Peer) -> Option<EndpointAddr> {
+fn seed_addr(peer: &Row) -> Option<EndpointAddr> {
     let id = peer.node_id.parse().ok().filter(|_| peer.depth == Some(0))?;
-    let dialled = peer.dialled.iter().filter_map(|it| transport(&it.addr));
+    let dialled = peer.dialled.iter().map(|it| it.addr.clone());
     let dialled = EndpointAddr::from_parts(id, dialled);
     let is_local = dialled.ip_addrs().any(|addr| addr.ip().is_loopback());
     let announced = peer.addrs.iter().flatten().filter_map(|addr| transport(addr));

@@ -4,41 +4,25 @@
 //! inner address may be that of another machine here. Neither serves a TCP client.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::HashSet,
     net::{IpAddr, SocketAddr},
 };
 
 use id_client::AddressPolicy;
 
-use crate::{extras::Extras, model::Peer, presence::subnet};
+use crate::{Row, presence::subnet};
 
-impl Extras {
-    /// Returns the address that is known to lead from this machine to the peer itself.
-    pub fn direct_ip_of(&self, peer: &Peer) -> Option<IpAddr> {
-        self.direct_ips.get(&peer.node_id).copied()
-    }
-
-    /// Records an address at which the peer has proved its key to a new socket.
-    pub fn set_direct_ip(&mut self, node_id: String, ip: IpAddr) {
-        self.direct_ips.insert(node_id, ip);
-    }
-
-    /// Removes all addresses, and returns them by node id.
-    pub fn take_direct_ips(&mut self) -> BTreeMap<String, IpAddr> {
-        std::mem::take(&mut self.direct_ips)
-    }
-
+impl Row {
     /// Records the first of the addresses at which the peer has `proved` its key that needs no
     /// probe: one in the `subnets` of the start node that the peer announces first, or as the only
     /// one of its family. A router's address follows the inner one or a relay, and is never alone.
     pub(crate) fn record_direct_ip(
         &mut self,
-        peer: &Peer,
         announced: &[IpAddr],
         proved: impl Iterator<Item = IpAddr>,
         subnets: &HashSet<Vec<u8>>,
     ) {
-        let first = peer.addrs.iter().flatten().next();
+        let first = self.addrs.iter().flatten().next();
         let first = first.and_then(|it| it.parse::<SocketAddr>().ok()).map(|it| it.ip());
         let is_direct = |ip: &IpAddr| {
             let mut family = announced.iter().filter(|it| it.is_ipv4() == ip.is_ipv4());
@@ -46,21 +30,20 @@ impl Extras {
                 && !AddressPolicy::is_global(*ip)
                 && subnets.contains(&subnet(*ip))
         };
-        let own = announced.iter().copied().filter(|_| self.own.as_ref() == Some(&peer.node_id));
+        let own = if self.is_own { announced } else { &[] }.iter().copied();
         if let Some(ip) = proved.chain(own).filter(is_direct).min_by_key(IpAddr::is_ipv6) {
-            self.set_direct_ip(peer.node_id.clone(), ip);
+            self.direct_ip = Some(Some(ip));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::samples;
 
     /// Returns the direct address of a peer, as seen from 192.168.1.2.
     fn direct(announced: &[&str], path: Option<&str>) -> Option<String> {
-        let (mut document, mut extras) = (samples::complete(), Extras::default());
+        let mut document = samples::complete();
         document.peers.truncate(2);
         let addrs = [&["192.168.1.2"], announced];
         for ((peer, addrs), depth) in document.peers.iter_mut().zip(addrs).zip(0..) {
@@ -70,8 +53,8 @@ mod tests {
         let peer = &document.peers[1];
         let path =
             path.map(|ip| (peer.node_id.parse().unwrap(), format!("{ip}:1").parse().unwrap()));
-        extras.choose_ips(&document, &path.into_iter().collect());
-        extras.direct_ip_of(peer).map(|ip| ip.to_string())
+        document.choose_ips(&path.into_iter().collect());
+        document.peers[1].direct_ip.flatten().map(|ip| ip.to_string())
     }
 
     #[test]

@@ -2,26 +2,19 @@
 
 use std::io::{self, Write};
 
-use crate::{
-    extras::Extras,
-    model::{Document, Peer, Status},
-    sanitize, text,
-};
+use id_client::PeerStatus;
+
+use crate::{Document, Row, sanitize, text};
 
 /// Writes `document` as a DOT graph.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
-    render_with(document, &Extras::default(), out)
-}
-
-/// Writes `document` as a DOT graph, with the tags from `extras`.
-pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "digraph {} {{", quoted(&document.header.network.topic))?;
     writeln!(out, "  node [shape=ellipse fontname=\"sans-serif\"];")?;
     let n_left_out = document.n_edges_left_out();
     if n_left_out > 0 {
         writeln!(out, "  // {} edges are left out", n_left_out)?;
     }
-    document.peers.iter().try_for_each(|peer| node(peer, extras, out))?;
+    document.peers.iter().try_for_each(|peer| node(peer, out))?;
     for (from, to, age) in document.aged_edges() {
         let age = age.map(|secs| format!(" [age_secs={secs}]")).unwrap_or_default();
         writeln!(out, "  {} -> {}{age};", quoted(from), quoted(to))?;
@@ -29,22 +22,22 @@ pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -
     writeln!(out, "}}")
 }
 
-fn node(peer: &Peer, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
+fn node(peer: &Row, out: &mut impl Write) -> io::Result<()> {
     let id = text::short_id(&peer.node_id);
     let label = match peer.name.as_deref() {
         Some(name) if !name.is_empty() => name,
         _ => id,
     };
     let status = peer.status.as_str();
-    let tooltip = match peer.error {
+    let tooltip = match &peer.error {
         Some(error) => format!("{id} {status}: {error}"),
         None => format!("{id} {status}"),
     };
-    let tags = extras.tags_text(peer).map(|tags| format!(" tags={}", quoted(&tags)));
+    let tags = peer.tags_text().map(|tags| format!(" tags={}", quoted(&tags)));
     let style = match peer.status {
-        Status::Answered => "solid",
-        Status::Failed => "dashed",
-        Status::NotAsked => "dotted",
+        PeerStatus::Answered => "solid",
+        PeerStatus::Failed => "dashed",
+        PeerStatus::NotAsked => "dotted",
     };
     writeln!(
         out,

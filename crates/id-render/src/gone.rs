@@ -1,190 +1,139 @@
 //! Suspected and gone peers, as reported by a node.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, HashMap},
     net::IpAddr,
-    time::{Duration, SystemTime},
 };
 
-use id_client::id_proto::{PeerState, SignedAnnouncement, StatedPeer, TagFilter};
-use serde::Serialize;
+use id_client::{Peer, PeerState, PeerStatus};
+use serde::{Deserialize, Serialize};
 
-use crate::{
-    model::{Document, Peer, Status, addr_text, generated_at, thousandths},
-    services,
-};
+use crate::{Document, Row, read, row};
 
-/// One node's suspected and gone peers.
-#[derive(Debug, Clone, Default)]
-pub struct Absence {
-    /// The gone peers, sorted by node id.
-    pub gone: Vec<GonePeer>,
-    /// The gone peers whose name a new identity has taken over, sorted by node id. They are not
-    /// missing, so documents omit them.
-    pub replaced: Vec<GonePeer>,
-    /// The revoked peers. They are not missing, so documents omit them.
-    pub revoked: Vec<GonePeer>,
-    suspected: BTreeSet<String>,
-    /// The seconds since the last sign of life of suspected and gone peers.
-    seen_secs: BTreeMap<String, f64>,
-    /// The states of gone peers that the document lists anyway.
-    listed: BTreeMap<String, &'static str>,
-    /// The last announcement of each gone peer.
-    last: BTreeMap<String, Peer>,
+impl Document {
+    /// Sets the peers' states and the gone peers from one node's suspected and gone peers.
+    ///
+    /// A gone peer that the document lists stays there, because another node may have newer
+    /// information.
+    pub fn set_states(&mut self, stated: &[Peer]) {
+        let by_id: HashMap<_, _> = stated.iter().map(|it| (it.id.to_string(), it)).collect();
+        for row in &mut self.peers {
+            let stated = by_id.get(&row.node_id);
+            let has_answered = row.status == PeerStatus::Answered;
+            row.silent_secs = stated.and_then(|it| it.silent_for()).map(|it| it.as_secs_f64());
+            row.state = Some(match stated.map(|it| it.state) {
+                Some(state) if state.is_present() => Some(PeerState::Suspected),
+                Some(state) if !has_answered && !is_former(state) => Some(state),
+                _ => (has_answered || row.age_secs.is_some()).then_some(PeerState::Here),
+            });
+        }
+        self.set_gone(stated);
+    }
+
+    pub(crate) fn set_gone(&mut self, stated: &[Peer]) {
+        let gone = stated.iter().filter(|it| !it.state.is_present()).map(Row::of);
+        let gone = gone.filter(|it| self.position(&it.node_id).is_none());
+        let (former, gone) = gone.partition(Row::is_former);
+        (self.gone, self.former) = (Some(gone), former);
+    }
+
+    /// Returns the peers that are lost, have left or are out of reach.
+    pub fn gone(&self) -> &[Row] {
+        self.gone.as_deref().unwrap_or_default()
+    }
 }
 
-/// A peer that left, was lost or is out of reach.
-#[derive(Debug, Clone, Serialize)]
-pub struct GonePeer {
-    /// The node id, as 64 hex digits.
-    pub node_id: String,
-    /// The last announced name.
-    pub name: Option<String>,
-    /// `out_of_reach`, `lost`, `left`, `replaced` or `revoked`.
-    pub state: &'static str,
-    /// The time at which it went, in RFC 3339, UTC.
-    pub since: String,
-    /// Seconds since then.
-    pub gone_secs: f64,
-    /// The last announced addresses.
-    pub addrs: Vec<String>,
-    /// The last announced agent string.
-    pub agent: String,
-    /// The last announced tags.
-    pub tags: BTreeMap<String, String>,
+fn is_former(state: PeerState) -> bool {
+    matches!(state, PeerState::Replaced | PeerState::Revoked)
 }
 
-/// A gone peer with the address that tables show, for serialization.
-#[derive(Debug, Serialize)]
-pub(crate) struct Located<'a> {
-    #[serde(flatten)]
-    peer: &'a GonePeer,
+impl Row {
+    /// Returns the state that a node reports, if any.
+    pub fn state(&self) -> Option<PeerState> {
+        self.state.flatten()
+    }
+
+    /// Returns whether the peer was replaced or revoked.
+    pub fn is_former(&self) -> bool {
+        self.state().is_some_and(is_former)
+    }
+
+    /// Returns whether this is the row of a gone peer, rather than of one that was listed.
+    pub fn is_gone(&self) -> bool {
+        self.gone_secs.is_some()
+    }
+}
+
+/// The fields of a [`Row`] that the JSON format has for a gone peer.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Departure {
+    #[serde(deserialize_with = "read::node_id")]
+    node_id: String,
+    name: Option<String>,
+    #[serde(with = "row::state")]
+    state: Option<Option<PeerState>>,
+    since: Option<String>,
+    gone_secs: f64,
+    #[serde(deserialize_with = "read::addrs")]
+    addrs: Option<Vec<String>>,
+    agent: Option<String>,
+    tags: Option<BTreeMap<String, String>>,
     ip: Option<IpAddr>,
 }
 
-impl GonePeer {
-    pub(crate) fn located(&self) -> Located<'_> {
-        Located { peer: self, ip: self.shown_address().and_then(|it| it.parse().ok()) }
-    }
-
-    /// Returns whether the last tags match all `filters`. Its services count as `unreachable`.
-    pub fn matches(&self, filters: &[TagFilter]) -> bool {
-        services::matches(&self.tags, PeerState::Lost, filters)
+impl From<&Row> for Departure {
+    fn from(row: &Row) -> Self {
+        let ip = row.ip();
+        let Row { node_id, name, state, since, gone_secs, addrs, agent, tags, .. } = row.clone();
+        let (gone_secs, tags) = (gone_secs.unwrap_or_default(), tags.flatten());
+        Self { node_id, name, state, since, gone_secs, addrs, agent, tags, ip }
     }
 }
 
-impl Absence {
-    /// Collects a node's response to `States`, which was made at `now`.
-    pub fn of(
-        peers: impl IntoIterator<Item = StatedPeer<SignedAnnouncement>>,
-        now: SystemTime,
-    ) -> Self {
-        let mut absence = Self::default();
-        for StatedPeer { entry, state, gone_for } in peers {
-            absence.add(&entry.announcement, state, gone_for, now);
-            absence
-                .seen_secs
-                .insert(entry.announcement.node_id.to_string(), entry.age.as_secs_f64());
-        }
-        absence
-    }
-
-    /// Returns the seconds since the last sign of life of a suspected or gone peer.
-    pub fn seen_secs(&self, node_id: &str) -> Option<f64> {
-        self.seen_secs.get(node_id).copied()
-    }
-
-    /// Returns the gone, replaced and revoked peers.
-    pub fn all(&self) -> impl Iterator<Item = &GonePeer> {
-        self.gone.iter().chain(&self.replaced).chain(&self.revoked)
-    }
-
-    /// Returns the gone peers as unqueried ones, for formats that have only one kind of row.
-    pub fn as_peers(&self) -> impl Iterator<Item = &Peer> {
-        self.gone.iter().filter_map(|peer| self.last.get(&peer.node_id))
-    }
-
-    pub(crate) fn suspect(&mut self, node_id: String) {
-        self.suspected.insert(node_id);
-    }
-
-    /// Records a gone peer whose announcement is not at hand.
-    pub(crate) fn add_gone(&mut self, peer: GonePeer) {
-        let last = Peer {
-            name: peer.name.clone(),
+impl From<Departure> for Row {
+    fn from(departure: Departure) -> Self {
+        let Departure { node_id, name, state, since, gone_secs, addrs, agent, tags, ip } =
+            departure;
+        Self {
+            node_id,
+            name,
             verified: true,
-            addrs: Some(peer.addrs.clone()),
-            agent: Some(peer.agent.clone()),
-            ..Peer::unknown(peer.node_id.clone())
-        };
-        self.last.insert(peer.node_id.clone(), last);
-        self.seen_secs.insert(peer.node_id.clone(), peer.gone_secs);
-        self.gone.push(peer);
-    }
-
-    /// Records a suspected peer, or one that went `gone_for` before `now`.
-    pub fn add(
-        &mut self,
-        announcement: &SignedAnnouncement,
-        state: PeerState,
-        gone_for: Duration,
-        now: SystemTime,
-    ) {
-        if state.is_present() {
-            return self.suspect(announcement.node_id.to_string());
+            addrs,
+            agent,
+            ip: Some(ip),
+            tags: Some(tags),
+            state,
+            since,
+            gone_secs: Some(gone_secs),
+            silent_secs: Some(gone_secs),
+            ..Self::default()
         }
-        self.last.insert(announcement.node_id.to_string(), Peer::announced(announcement));
-        let tags = announcement.tags().into_iter();
-        let list = match state {
-            PeerState::Replaced => &mut self.replaced,
-            PeerState::Revoked => &mut self.revoked,
-            _ => &mut self.gone,
-        };
-        list.push(GonePeer {
-            node_id: announcement.node_id.to_string(),
-            name: announcement.name.clone(),
-            state: state.as_str(),
-            since: generated_at(now.checked_sub(gone_for).unwrap_or(SystemTime::UNIX_EPOCH)),
-            gone_secs: thousandths(gone_for.as_secs_f64()),
-            addrs: announcement.addrs.iter().map(addr_text).collect(),
-            agent: announcement.agent.clone(),
-            tags: tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
-        });
     }
+}
 
-    /// Removes the peers that `document` lists from [`Absence::gone`], because another node may
-    /// have newer information.
-    pub fn beside(mut self, document: &Document) -> Self {
-        let is_listed = |peer: &GonePeer| {
-            let listed = document.peers.binary_search_by(|it| it.node_id.cmp(&peer.node_id));
-            listed.is_ok()
-        };
-        let (listed, gone) = self.gone.into_iter().partition::<Vec<_>, _>(is_listed);
-        self.replaced.retain(|peer| !is_listed(peer));
-        self.revoked.retain(|peer| !is_listed(peer));
-        self.listed.extend(listed.into_iter().map(|peer| (peer.node_id, peer.state)));
-        Self { gone, ..self }
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
 
-    /// Returns the state of a gone peer, or `None` if it is not gone.
-    pub fn how_gone(&self, node_id: &str) -> Option<&'static str> {
-        self.gone
-            .iter()
-            .chain(&self.revoked)
-            .find(|peer| peer.node_id == node_id)
-            .map(|peer| peer.state)
-    }
-
-    /// Returns the state of a listed peer, or `None` if it has neither responded nor announced
-    /// itself.
-    pub(crate) fn state_of(&self, peer: &Peer) -> Option<&'static str> {
-        let gone = self.listed.get(&peer.node_id).filter(|_| peer.status != Status::Answered);
-        if let Some(state) = gone {
-            return Some(state);
-        }
-        let is_suspected = self.suspected.contains(&peer.node_id);
-        let is_here = peer.status == Status::Answered || peer.age_secs.is_some();
-        let state = if is_suspected { PeerState::Suspected } else { PeerState::Here };
-        (is_suspected || is_here).then_some(state.as_str())
+    #[test]
+    fn listed_peer_stays_listed_and_is_gone_only_without_a_response() {
+        let states = [
+            (1, PeerState::Lost),
+            (2, PeerState::Suspected),
+            (3, PeerState::Lost),
+            (8, PeerState::Revoked),
+            (9, PeerState::Left),
+        ];
+        let stated =
+            states.map(|(seed, state)| samples::stated(samples::announcement(seed, None), state));
+        let mut document = samples::complete();
+        document.set_states(&stated);
+        let state = |peer: &Peer| document.peers[document.position(&peer.id.to_string())?].state();
+        let listed = [PeerState::Here, PeerState::Suspected, PeerState::Lost].map(Some);
+        assert_eq!([0, 1, 2].map(|at| state(&stated[at])), listed);
+        let states = |rows: &[Row]| rows.iter().filter_map(Row::state).collect::<Vec<_>>();
+        assert_eq!(states(document.gone()), [PeerState::Left]);
+        assert_eq!(states(&document.former), [PeerState::Revoked]);
     }
 }

@@ -4,12 +4,7 @@
 
 use std::io::{self, Write};
 
-use crate::{
-    extras::Extras,
-    model::{Document, Peer},
-    text::short_id,
-    xml::escape,
-};
+use crate::{Document, Row, text::short_id, xml::escape};
 
 /// The name and type of each node attribute, in output order.
 const KEYS: [(&str, &str); 12] = [
@@ -32,11 +27,6 @@ const EDGE_AGE: &str = "edge_age_secs";
 
 /// Writes `document` as GraphML.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
-    render_with(document, &Extras::default(), out)
-}
-
-/// Writes `document` as GraphML, with the tags from `extras`.
-pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, r#"<?xml version="1.0" encoding="UTF-8"?>"#)?;
     writeln!(out, r#"<graphml xmlns="http://graphml.graphdrawing.org/xmlns">"#)?;
     for (name, kind) in KEYS {
@@ -48,7 +38,7 @@ pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -
     if n_left_out > 0 {
         writeln!(out, "    <desc>{} edges are left out</desc>", n_left_out)?;
     }
-    document.peers.iter().try_for_each(|peer| node(peer, extras, out))?;
+    document.peers.iter().try_for_each(|peer| node(peer, out))?;
     for (from, to, age) in document.aged_edges() {
         let (from, to) = (escape(from), escape(to));
         let edge = format!(r#"<edge source="{from}" target="{to}""#);
@@ -62,9 +52,9 @@ pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -
     writeln!(out, "  </graph>\n</graphml>")
 }
 
-fn node(peer: &Peer, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
+fn node(peer: &Row, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, r#"    <node id="{}">"#, escape(&peer.node_id))?;
-    for ((key, _), value) in KEYS.iter().zip(values(peer, extras)) {
+    for ((key, _), value) in KEYS.iter().zip(values(peer)) {
         if let Some(value) = value {
             writeln!(out, r#"      <data key="{key}">{}</data>"#, escape(&value))?;
         }
@@ -72,13 +62,11 @@ fn node(peer: &Peer, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "    </node>")
 }
 
-fn values(peer: &Peer, extras: &Extras) -> [Option<String>; 12] {
-    let absence = extras.absence.as_ref();
-    let state = absence.and_then(|it| it.state_of(peer).or_else(|| it.how_gone(&peer.node_id)));
+fn values(peer: &Row) -> [Option<String>; 12] {
     [
         peer.name.clone(),
         Some(peer.status.as_str().to_owned()),
-        peer.error.map(str::to_owned),
+        peer.error.as_deref().map(str::to_owned),
         peer.depth.map(|depth| depth.to_string()),
         // GraphML's `long` is signed.
         peer.blob_count.filter(|n| i64::try_from(*n).is_ok()).map(|n| n.to_string()),
@@ -86,10 +74,10 @@ fn values(peer: &Peer, extras: &Extras) -> [Option<String>; 12] {
         peer.age_secs.map(|secs| secs.to_string()),
         Some(peer.verified.to_string()),
         peer.agent.clone(),
-        extras.tags_text(peer),
+        peer.tags_text(),
         // Gephi shows this attribute instead of the id.
         Some(peer.name.clone().unwrap_or_else(|| short_id(&peer.node_id).to_owned())),
-        state.map(str::to_owned),
+        peer.state().map(|state| state.to_string()),
     ]
 }
 

@@ -3,23 +3,10 @@
 use std::collections::BTreeMap;
 
 use id_client::id_proto::DiscoverReport;
-use serde::Serialize;
-
-/// The outcome of importing the peers into a node.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(untagged)]
-pub enum HandedOver {
-    /// No import was requested.
-    #[default]
-    NotWanted,
-    /// An import was requested, but no peer was sent.
-    Nothing,
-    /// Peers were sent, with this result.
-    Done(Handed),
-}
+use serde::{Deserialize, Serialize};
 
 /// The counts of an import: `handed = new + known + refused`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Handed {
     /// The number of peers sent.
     pub handed: u64,
@@ -29,13 +16,6 @@ pub struct Handed {
     pub known: u64,
     /// Announcements that the node rejected, by its reason.
     pub refused: BTreeMap<String, u64>,
-}
-
-impl HandedOver {
-    /// Returns whether an import was requested.
-    pub fn is_wanted(&self) -> bool {
-        *self != Self::NotWanted
-    }
 }
 
 impl Handed {

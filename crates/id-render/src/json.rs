@@ -1,86 +1,159 @@
 //! One JSON document, described by `docs/peers.schema.json`.
 
-use std::io::{self, Write};
+use std::{
+    borrow::Cow,
+    io::{self, Write},
+};
 
-use serde::{Serialize, Serializer};
+use id_client::{Agreement, Graph};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 use crate::{
-    agreement::Check,
-    extras::Extras,
-    gone::{GonePeer, Located},
-    handed::HandedOver,
-    model::{Counts, Crawl, Document, Edges, Header, Peer},
-    sanitize,
+    Document, Handed, Header, MAX_EDGES, Row, Tool, check_version,
+    gone::Departure,
+    model::{Counts, Crawl, NetworkInfo},
+    read, sanitize,
 };
 
 /// Writes `document` as pretty-printed JSON.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
-    render_with(document, &Extras::default(), out)
+    pretty(document, out)
 }
 
-/// Writes `document` and `extras` as pretty-printed JSON.
-pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
-    let edges = document.edges_json();
-    let is_wanted = edges.is_some();
-    let Document { header, crawl, peers, .. } = document;
-    let whole = FullDocument {
-        header,
-        crawl,
-        summary: extras.counts(document),
-        peers: Peers { peers, extras },
-        gone: extras.absence.as_ref().map(|it| it.gone.iter().map(GonePeer::located).collect()),
-        edges,
-        edge_ages_secs: is_wanted.then(|| document.edge_ages_secs()),
-        edges_left_out: is_wanted.then(|| document.n_edges_left_out()),
-        agreement: agreement(document),
-        discover: discover(document),
-    };
-    pretty(&whole, out)
+/// Reads a document of any version 1.x. Unknown fields, and the edges of peers that the document
+/// does not list, are ignored.
+pub fn parse(json: &[u8]) -> Result<Document, String> {
+    let invalid = |error| format!("invalid document: {error}");
+    check_version(json).map_err(invalid)??;
+    serde_json::from_slice(json).map_err(invalid)
 }
 
-/// Serializes the peers with their extras.
-struct Peers<'a> {
-    peers: &'a [Peer],
-    extras: &'a Extras,
+/// The top level of the format, which is written and read through this definition.
+///
+/// It repeats the fields of the [`Header`], because reading a flattened struct would buffer all
+/// unknown fields.
+#[derive(Serialize, Deserialize)]
+struct Fields<'a, E> {
+    format_version: String,
+    generated_at: String,
+    #[serde(default)]
+    tool: Tool,
+    network: NetworkInfo,
+    crawl: Crawl,
+    #[serde(default)]
+    summary: Counts,
+    #[serde(deserialize_with = "rows")]
+    peers: Cow<'a, [Row]>,
+    #[serde(default, deserialize_with = "read::peers", skip_serializing_if = "Option::is_none")]
+    gone: Option<Vec<Departure>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    edges: Option<E>,
+    #[serde(default, deserialize_with = "ages", skip_serializing_if = "Option::is_none")]
+    edge_ages_secs: Option<Option<Cow<'a, [u32]>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    edges_left_out: Option<u64>,
+    #[serde(default, deserialize_with = "read::nullable", skip_serializing_if = "Option::is_none")]
+    agreement: Option<Option<Agreement>>,
+    #[serde(default, deserialize_with = "read::nullable", skip_serializing_if = "Option::is_none")]
+    discover: Option<Option<Handed>>,
 }
 
-impl Serialize for Peers<'_> {
+/// The edges of a document, which are written as `[["from", "to"], …]` without a copy.
+struct Edges<'a>(&'a Document);
+
+/// An edge as it is read.
+#[derive(Deserialize)]
+struct Edge(
+    #[serde(deserialize_with = "read::edge_end")] String,
+    #[serde(deserialize_with = "read::edge_end")] String,
+);
+
+#[derive(Deserialize)]
+struct EdgeList(#[serde(deserialize_with = "edges")] Vec<Edge>);
+
+impl Serialize for Document {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.peers.iter().map(|peer| self.extras.with_state(peer)))
+        let Header { format_version, generated_at, tool, network } = self.header.clone();
+        let graph = self.graph.as_ref();
+        let fields = Fields {
+            format_version,
+            generated_at,
+            tool,
+            network,
+            crawl: self.crawl.clone(),
+            summary: self.counts(),
+            peers: Cow::Borrowed(&self.peers),
+            gone: self.gone.as_ref().map(|gone| gone.iter().map(Departure::from).collect()),
+            edges: graph.and(Some(Edges(self))),
+            edge_ages_secs: graph.map(|it| it.ages_secs().map(Cow::Borrowed)),
+            edges_left_out: graph.map(Graph::n_left_out),
+            agreement: self.agreement.clone(),
+            discover: self.discover.clone(),
+        };
+        fields.serialize(serializer)
     }
 }
 
-/// The document with its optional sections.
-#[derive(Serialize)]
-struct FullDocument<'a> {
-    #[serde(flatten)]
-    header: &'a Header,
-    crawl: &'a Crawl,
-    summary: Counts<'a>,
-    peers: Peers<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    gone: Option<Vec<Located<'a>>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    edges: Option<Edges<'a>>,
-    /// `null` if unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    edge_ages_secs: Option<Option<&'a [u32]>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    edges_left_out: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    agreement: Option<&'a Check>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    discover: Option<&'a HandedOver>,
+impl Serialize for Edges<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.edges())
+    }
 }
 
-/// Returns the view comparison, if requested. It serializes as `null` if unknown.
-pub(crate) fn agreement(document: &Document) -> Option<&Check> {
-    document.check.is_wanted().then_some(&document.check)
+impl<'de> Deserialize<'de> for Document {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let fields = Fields::<'_, EdgeList>::deserialize(deserializer)?;
+        let Fields { format_version, generated_at, tool, network, .. } = fields;
+        let mut document = Self {
+            header: Header { format_version, generated_at, tool, network },
+            crawl: fields.crawl,
+            summary: fields.summary,
+            peers: fields.peers.into_owned(),
+            gone: fields.gone.map(|gone| gone.into_iter().map(Row::from).collect()),
+            former: Vec::new(),
+            graph: None,
+            agreement: fields.agreement,
+            discover: fields.discover,
+        };
+        if let Some(EdgeList(edges)) = fields.edges {
+            let graph = graph(&document, &edges, fields.edge_ages_secs.flatten().as_deref());
+            document.graph = Some(graph.with_left_out(fields.edges_left_out.unwrap_or(0)));
+        }
+        Ok(document)
+    }
 }
 
-/// Returns the import result, if requested. It serializes as `null` if no peer was sent.
-pub(crate) fn discover(document: &Document) -> Option<&HandedOver> {
-    document.discover.is_wanted().then_some(&document.discover)
+/// Returns the graph of the `edges` between the peers of `document`.
+fn graph(document: &Document, edges: &[Edge], ages: Option<&[u32]>) -> Graph {
+    let at = |id| document.position(id).map(|at| at as u32);
+    let (n_peers, ends) = (document.peers.len(), edges.iter().map(|it| at(&it.0).zip(at(&it.1))));
+    match ages {
+        Some(ages) if ages.len() == edges.len() => {
+            Graph::with_ages(n_peers, ends.zip(ages).filter_map(|(ends, age)| Some((ends?, *age))))
+        }
+        _ => Graph::new(n_peers, ends.flatten()),
+    }
+}
+
+/// Reads the peers, and sorts them.
+fn rows<'de, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Cow<'a, [Row]>, D::Error> {
+    let rows = read::peers::<_, Row>(deserializer)?;
+    let mut rows = rows.ok_or_else(|| D::Error::missing_field("peers"))?;
+    rows.sort_unstable_by(|a, b| a.node_id.cmp(&b.node_id));
+    if let Some([twice, _]) = rows.array_windows().find(|[a, b]| a.node_id == b.node_id) {
+        return Err(D::Error::custom(format_args!("duplicate peer {}", twice.node_id)));
+    }
+    Ok(rows.into())
+}
+
+fn edges<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Edge>, D::Error> {
+    Ok(read::list(deserializer, MAX_EDGES, "edges")?.unwrap_or_default())
+}
+
+type Ages<'a> = Option<Cow<'a, [u32]>>;
+
+fn ages<'de, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Ages<'a>>, D::Error> {
+    Ok(Some(read::list(deserializer, MAX_EDGES, "edges")?.map(Cow::Owned)))
 }
 
 /// Writes `value` as pretty-printed JSON that is safe to print to a terminal.
@@ -113,16 +186,16 @@ pub fn line(value: &impl Serialize, out: &mut impl Write) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use id_client::id_proto::limits::MAX_LIST_LEN;
+    use serde_json::{Value, json};
 
     use super::Document;
-    use crate::model::Reach;
     use crate::{json, samples};
 
     const SCHEMA: &str = include_str!("../docs/peers.schema.json");
 
     fn with_tags(document: &Document, out: &mut Vec<u8>) -> std::io::Result<()> {
-        json::render_with(document, &samples::extras(), out)
+        json::render(&samples::detailed(document.clone()), out)
     }
 
     fn schema() -> Value {
@@ -267,9 +340,82 @@ mod tests {
         assert_eq!(reach(&crawled(|_| false)), (4, false));
         assert_eq!(reach(&crawled(|peer| peer > 1)), (2, false));
         assert_eq!(reach(&crawled(|peer| peer > 0)), (1, true));
-        let document = crawled(|_| false);
-        assert_eq!(document.reach_of_node(true), Reach { reachable: 1, isolated: true });
-        assert_eq!(document.reach_of_node(false), document.reach());
+        let mut of_node = crawled(|peer| peer > 0);
+        of_node.summary.isolated = Some(false);
+        assert_eq!(reach(&of_node), (1, false));
+    }
+
+    #[test]
+    fn every_field_survives_reading() {
+        for (name, sample) in samples::all() {
+            for document in [samples::detailed(sample.clone()), sample] {
+                let written = samples::rendered(json::render, &document);
+                let read =
+                    json::parse(written.as_bytes()).unwrap_or_else(|e| panic!("{name}: {e}"));
+                assert_eq!(samples::rendered(json::render, &read), written, "{name}");
+            }
+        }
+    }
+
+    fn read(document: &Value) -> Result<Document, String> {
+        json::parse(document.to_string().as_bytes())
+    }
+
+    fn sample() -> Value {
+        serde_json::to_value(samples::detailed(samples::partial_with_edges())).unwrap()
+    }
+
+    #[test]
+    fn only_major_version_must_match() {
+        let mut sample = sample();
+        sample["format_version"] = "1.99".into();
+        sample["peers"][0]["new_field"] = json!([{}]);
+        sample["peers"][0]["state"] = "asleep".into();
+        sample["peers"][0]["error"] = "unheard_of".into();
+        sample["peers"][0]["dialled"][0]["outcome"] = "unheard_of".into();
+        let peer = read(&sample).unwrap().peers.remove(0);
+        assert_eq!((peer.state(), peer.error.as_deref()), (None, Some("unheard_of")));
+        assert_eq!(peer.dialled.len(), 1);
+        let later = json!({"format_version": "2.0"});
+        assert_eq!(read(&later).unwrap_err(), "unsupported format_version 2.0: expected 1.x");
+    }
+
+    #[test]
+    fn lists_are_checked_while_they_are_read() {
+        let with = |pointer: &str, list: Value| {
+            let mut sample = sample();
+            *sample.pointer_mut(pointer).unwrap() = list;
+            read(&sample)
+        };
+        // The second item would give another error.
+        let error = with("/edges", json!([["", ""], 7])).unwrap_err();
+        assert!(error.contains("invalid node id in an edge"), "{error}");
+        let error = with("/peers", json!([{"node_id": "", "status": ""}, 7])).unwrap_err();
+        assert!(error.contains("invalid node_id"), "{error}");
+        for (pointer, item) in [
+            ("/peers/0/addrs", json!("")),
+            ("/gone/0/addrs", json!("")),
+            ("/peers/0/via", json!("")),
+            ("/peers/0/dialled", json!({"addr": "", "outcome": ""})),
+        ] {
+            assert!(with(pointer, json!(vec![&item; MAX_LIST_LEN])).is_ok(), "{pointer}");
+            let error = with(pointer, json!(vec![&item; MAX_LIST_LEN + 1])).unwrap_err();
+            assert!(error.contains("more than 1024 "), "{pointer}: {error}");
+        }
+    }
+
+    #[test]
+    fn invalid_documents_are_rejected() {
+        let mut twice = sample();
+        twice["peers"][2] = twice["peers"][0].clone();
+        let mut no_id = sample();
+        no_id["peers"][0]["node_id"] = "../../etc".into();
+        for wrong in [twice, no_id, json!({}), json!([]), json!({"format_version": "1.0"})] {
+            assert!(read(&wrong).unwrap_err().starts_with("invalid document"), "{wrong}");
+        }
+        let lines = samples::rendered(crate::jsonl::render, &samples::partial());
+        assert!(json::parse(lines.as_bytes()).is_err());
+        assert!(json::parse(&[b'['; 1_000_000]).is_err());
     }
 
     #[test]

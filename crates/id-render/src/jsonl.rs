@@ -9,16 +9,14 @@ use std::{
     io::{self, Write},
 };
 
-use id_client::Graph;
+use id_client::{Agreement, Graph};
 use serde::Serialize;
 
 use crate::{
-    agreement::Check,
-    extras::{Extras, Tagged},
-    gone::Located,
-    handed::HandedOver,
+    Document, Handed, Header, Row,
+    gone::Departure,
     json,
-    model::{Counts, Crawl, Document, Header, Peer},
+    model::{Counts, Crawl},
 };
 
 /// One line.
@@ -26,8 +24,8 @@ use crate::{
 #[serde(tag = "type", rename_all = "snake_case")]
 enum Line<'a> {
     Version(&'a Header),
-    Peer(Tagged<'a>),
-    Gone(Located<'a>),
+    Peer(&'a Row),
+    Gone(&'a Departure),
     Edge {
         from: &'a str,
         to: &'a str,
@@ -35,13 +33,13 @@ enum Line<'a> {
     },
     Summary {
         crawl: &'a Crawl,
-        summary: Counts<'a>,
+        summary: &'a Counts,
         #[serde(skip_serializing_if = "Option::is_none")]
         edges_left_out: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]
-        agreement: Option<&'a Check>,
+        agreement: &'a Option<Option<Agreement>>,
         #[serde(skip_serializing_if = "Option::is_none")]
-        discover: Option<&'a HandedOver>,
+        discover: &'a Option<Option<Handed>>,
     },
 }
 
@@ -61,36 +59,26 @@ impl<W: Write> Lines<W> {
     }
 
     /// Writes a peer, unless it was written before.
-    pub fn peer(&mut self, peer: &Peer) -> io::Result<()> {
-        self.peer_with(peer, &Extras::default())
-    }
-
-    /// Writes a peer with its tags, unless it was written before.
-    pub fn peer_with(&mut self, peer: &Peer, extras: &Extras) -> io::Result<()> {
-        match self.written.insert(peer.node_id.clone()) {
-            true => self.write(&Line::Peer(extras.with(peer))),
-            false => Ok(()),
+    pub fn peer(&mut self, peer: &Row) -> io::Result<()> {
+        if !self.written.insert(peer.node_id.clone()) {
+            return Ok(());
         }
+        // These are known only at the end of a crawl.
+        self.write(&Line::Peer(&Row { direct_ip: None, state: None, ..peer.clone() }))
     }
 
-    /// Writes the remaining peers in order of node id, the edges and the summary.
-    pub fn finish(self, document: &Document) -> io::Result<()> {
-        self.finish_with(document, &Extras::default())
-    }
-
-    /// Finishes like [`Lines::finish`], adding the tags and gone peers from `extras`.
-    pub fn finish_with(mut self, document: &Document, extras: &Extras) -> io::Result<()> {
-        document.peers.iter().try_for_each(|peer| self.peer_with(peer, extras))?;
-        for peer in extras.absence.iter().flat_map(|absence| &absence.gone) {
-            json::line(&Line::Gone(peer.located()), &mut self.out)?;
+    /// Writes the remaining peers in order of node id, the gone peers, the edges and the summary.
+    pub fn finish(mut self, document: &Document) -> io::Result<()> {
+        document.peers.iter().try_for_each(|peer| self.peer(peer))?;
+        for peer in document.gone() {
+            json::line(&Line::Gone(&peer.into()), &mut self.out)?;
         }
         for (from, to, age_secs) in document.aged_edges() {
             json::line(&Line::Edge { from, to, age_secs }, &mut self.out)?;
         }
-        let crawl = &document.crawl;
-        let summary = extras.counts(document);
+        let Document { crawl, agreement, discover, .. } = document;
+        let summary = &document.counts();
         let edges_left_out = document.graph.as_ref().map(Graph::n_left_out);
-        let (agreement, discover) = (json::agreement(document), json::discover(document));
         self.write(&Line::Summary { crawl, summary, edges_left_out, agreement, discover })
     }
 
@@ -102,12 +90,7 @@ impl<W: Write> Lines<W> {
 
 /// Writes all lines of a finished crawl.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
-    render_with(document, &Extras::default(), out)
-}
-
-/// Writes all lines of a finished crawl, including `extras`.
-pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
-    Lines::start(out, &document.header)?.finish_with(document, extras)
+    Lines::start(out, &document.header)?.finish(document)
 }
 
 #[cfg(test)]
@@ -162,11 +145,10 @@ mod tests {
 
     #[test]
     fn lines_match_the_json_document() {
-        let extras = samples::extras();
         for (name, sample) in samples::all() {
-            let lines =
-                lines(&samples::rendered(|d, out| jsonl::render_with(d, &extras, out), &sample));
-            let json = samples::rendered(|d, out| json::render_with(d, &extras, out), &sample);
+            let sample = samples::detailed(sample);
+            let lines = lines(&samples::rendered(jsonl::render, &sample));
+            let json = samples::rendered(json::render, &sample);
             let mut json: Value = serde_json::from_str(&json).unwrap();
             // These are not yet known when a peer's line is written.
             for peer in json["peers"].as_array_mut().unwrap() {
@@ -196,9 +178,7 @@ mod tests {
         root.insert("$ref".to_owned(), "#/$defs/jsonl_line".into());
         let validator = jsonschema::draft202012::new(&schema).unwrap();
         for (name, sample) in samples::all() {
-            let with_tags =
-                |d: &Document, out: &mut _| jsonl::render_with(d, &samples::extras(), out);
-            for line in lines(&samples::rendered(with_tags, &sample)) {
+            for line in lines(&samples::rendered(jsonl::render, &samples::detailed(sample))) {
                 let faults: Vec<_> = validator.iter_errors(&line).map(|e| e.to_string()).collect();
                 assert_eq!(faults, [""; 0], "{name}: {line}");
             }

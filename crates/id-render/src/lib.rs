@@ -1,9 +1,9 @@
 //! Renders the peers of an `id` network as JSON, JSON Lines, TSV, DOT, GraphML or SVG.
 //!
-//! All formats are written from one [`Document`], defined in [`model`], and list the same peers in
-//! the same order. [`json`], [`jsonl`], [`tsv`], [`dot`], [`graphml`] and [`svg`] each have a
-//! `render` function. Text from peers is untrusted: [`sanitize`] and [`xml`] escape it, and
-//! [`text`] formats values for display.
+//! All formats are written from one [`Document`], which has a [`Row`] for each peer, and list the
+//! same peers in the same order. [`json`], [`jsonl`], [`tsv`], [`dot`], [`graphml`] and [`svg`] each
+//! have a `render` function, and [`json::parse`] reads a document back. Text from peers is
+//! untrusted: [`sanitize`] and [`xml`] escape it, and [`text`] formats values for display.
 //!
 //! The crate does no I/O of its own and reads no clock: the caller supplies the [`std::io::Write`]
 //! and the time.
@@ -22,28 +22,26 @@ pub mod sanitize;
 pub mod text;
 pub mod xml;
 
-mod agreement;
 mod direct;
 mod event_tags;
-mod extras;
 mod gone;
 mod handed;
 mod presence;
+mod read;
+mod row;
 mod selection;
 mod services;
-mod shown;
+mod tags;
 
 #[cfg(any(test, feature = "test-util"))]
 pub mod samples;
 
-pub use agreement::{Agreement, Check, View};
 #[doc(hidden)]
 pub use event_tags::EventTags;
-pub use extras::{Extras, IP_TAG, PORT_TAG, TagTable};
-pub use gone::{Absence, GonePeer};
-pub use handed::{Handed, HandedOver};
-pub use model::{Document, Header, Peer, Status, Tool};
+pub use handed::Handed;
+pub use model::{Document, Header, Tool};
 pub use presence::PresenceCounts;
+pub use read::{MAX_EDGES, check_version};
+pub use row::Row;
 pub use services::{add_last_hosts, health_symbol, health_word, is_intermittent};
-#[doc(hidden)]
-pub use shown::NodeListing;
+pub use tags::{IP_TAG, PORT_TAG};

@@ -1,24 +1,26 @@
-//! The document model. Its structs mirror the JSON format field by field.
+//! The document: all that a format shows of a network's peers.
 //!
-//! They are separate from the client's types, so that those can change without changing the output.
-//! A test checks them against `docs/peers.schema.json`. Unknown values are `None`.
+//! Its structs mirror the JSON format field by field, and a test checks them against
+//! `docs/peers.schema.json`. Unknown values are `None`. A field of the type `Option<Option<_>>` is
+//! omitted from the JSON if it is `None`, and `null` if it is `Some(None)`.
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     time::{Duration, SystemTime},
 };
 
 use id_client::{
-    CrawlReport, CrawledPeer, Depth, FailStage, Graph, Limits, PeerStatus, Route, StopReason,
+    Agreement, Alone, CrawlReport, Depth, Graph, Limits, Peer, PeerList, PeerStatus, StandingState,
+    StopReason, Told, Verdict,
     id_proto::{
-        Network, PeerEntry, SignedAnnouncement, Source as EntrySource,
+        Network, PeerEntry, SignedAnnouncement, Source,
         iroh_base::{PublicKey, TransportAddr},
     },
 };
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
-pub use crate::agreement::thousandths;
-use crate::{agreement::Check, handed::HandedOver};
+use crate::{Handed, Row};
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.
 pub const FORMAT_VERSION: &str = "1.8";
@@ -26,37 +28,36 @@ pub const FORMAT_VERSION: &str = "1.8";
 /// The depth of an unlimited crawl, as on the command line.
 const UNLIMITED_DEPTH: i64 = -1;
 
-/// A snapshot of a network's peers.
-#[derive(Debug, Clone, Serialize)]
+/// A snapshot of a network's peers. It serialises as the [JSON format](crate::json), and
+/// deserialises from any of its minor versions.
+#[derive(Debug, Clone)]
 pub struct Document {
     /// The format version, time, tool and network.
-    #[serde(flatten)]
     pub header: Header,
     /// The method and limits by which the peers were found.
     pub crawl: Crawl,
-    /// Peer counts by status.
-    pub summary: Summary,
+    /// Peer counts by status. [`Self::counts`] completes them.
+    pub summary: Counts,
     /// The peers, sorted by node id.
-    pub peers: Vec<Peer>,
+    pub peers: Vec<Row>,
+    /// The peers that are lost, have left or are out of reach, if a node was queried for them.
+    pub gone: Option<Vec<Row>>,
+    /// The replaced and revoked peers. They are not missing, so only detailed tables show them.
+    pub former: Vec<Row>,
     /// Edges from each responder to the peers it listed, as indices into `peers`, if requested.
-    #[serde(skip)]
     pub graph: Option<Graph>,
-    /// The comparison of the responders' views, if requested.
-    #[serde(skip)]
-    pub check: Check,
-    /// The result of importing the peers into a node, if requested.
-    #[serde(skip)]
-    pub discover: HandedOver,
+    /// The comparison of the responders' views, if requested. It is unknown if edges are missing.
+    pub agreement: Option<Option<Agreement>>,
+    /// The result of importing the peers into a node, if requested. It is unknown if no peer was
+    /// sent.
+    pub discover: Option<Option<Handed>>,
 }
 
-/// The edges, serialized as `[["from", "to"], …]`.
-pub struct Edges<'a>(&'a Document);
-
 /// The fields of a document that are known before the crawl starts.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Header {
-    /// The format version: [`FORMAT_VERSION`].
-    pub format_version: &'static str,
+    /// The format version: [`FORMAT_VERSION`], unless the document was read.
+    pub format_version: String,
     /// The creation time, in RFC 3339, UTC.
     pub generated_at: String,
     /// The program that wrote the document.
@@ -66,27 +67,27 @@ pub struct Header {
 }
 
 /// The program that wrote the document.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Tool {
-    /// The program's name.
-    pub name: &'static str,
-    /// The program's version.
-    pub version: &'static str,
+    name: Cow<'static, str>,
+    version: Cow<'static, str>,
 }
 
 /// The identity of a network.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NetworkInfo {
     /// The topic's name.
+    #[serde(default)]
     pub topic: String,
     /// The network tag, as 32 hex digits.
     pub tag: String,
     /// Whether joining requires a secret.
+    #[serde(default)]
     pub private: bool,
 }
 
 /// The method, limits and duration of a crawl.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Crawl {
     /// The source of the peers.
     pub source: SourceKind,
@@ -94,16 +95,18 @@ pub struct Crawl {
     pub depth: Option<i64>,
     /// Whether the crawl ran to its end, and its start node reported a complete list.
     pub complete: bool,
-    /// The reason for stopping early, if any.
-    pub stopped_by: Option<&'static str>,
+    /// The limit or interrupt that has stopped the crawl, if any.
+    pub stopped_by: Option<StopReason>,
     /// The duration, in milliseconds.
+    #[serde(default)]
     pub duration_ms: u64,
     /// The limits that applied.
+    #[serde(default)]
     pub limits: LimitsInfo,
 }
 
 /// The source of a document's peers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SourceKind {
     /// A crawl by RPC.
@@ -113,7 +116,7 @@ pub enum SourceKind {
 }
 
 /// The limits of a crawl.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LimitsInfo {
     /// Maximum number of peers.
     pub max_peers: usize,
@@ -123,9 +126,10 @@ pub struct LimitsInfo {
     pub concurrency: usize,
 }
 
-/// Peer counts by status: `known = asked + not_asked`, `asked = answered + failed`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Summary {
+/// The `summary` of a document: `known = asked + not_asked`, `asked = answered + failed`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
     /// All peers.
     pub known: usize,
     /// Peers that were queried.
@@ -137,147 +141,40 @@ pub struct Summary {
     /// Peers that were not queried.
     pub not_asked: usize,
     /// Entries in responses that failed validation, by reason.
-    pub rejected: BTreeMap<&'static str, u64>,
-}
-
-/// The reachability of a document's peers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Reach {
+    pub rejected: BTreeMap<Cow<'static, str>, u64>,
     /// The number of peers that did not fail, including the writer if it is a node.
-    pub reachable: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reachable: Option<usize>,
     /// Whether other peers are known, but none is reachable.
-    pub isolated: bool,
-}
-
-/// A [`Summary`] and a [`Reach`], serialized as the JSON `summary` object.
-#[derive(Debug, Clone, Copy, Serialize)]
-pub struct Counts<'a> {
-    #[serde(flatten)]
-    pub(crate) summary: &'a Summary,
-    #[serde(flatten)]
-    pub(crate) reach: Reach,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) selected: Option<usize>,
+    pub isolated: Option<bool>,
+    /// The number of peers that matched a filter, if any other was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) omitted: Option<u64>,
+    pub selected: Option<usize>,
+    /// The number of members that the list [omits](PeerList::n_omitted), if any.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) standing: Option<&'static str>,
-}
-
-/// The outcome of querying a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Status {
-    /// The peer responded.
-    Answered,
-    /// The connection or the query failed.
-    Failed,
-    /// The peer was not queried.
-    NotAsked,
-}
-
-/// A peer, and the outcome of querying it.
-#[derive(Debug, Clone, Serialize)]
-pub struct Peer {
-    /// The node id, as 64 hex digits.
-    pub node_id: String,
-    /// The announced name.
-    pub name: Option<String>,
-    /// The announced number of blobs.
-    pub blob_count: Option<u64>,
-    /// The announcement's timestamp by its author's clock, in Unix seconds.
-    pub timestamp_secs: Option<u64>,
-    /// Seconds since any responder last received news of the peer.
-    pub age_secs: Option<f64>,
-    /// The outcome of the query.
-    pub status: Status,
-    /// The error kind from `docs/reference/errors.md`, if the query failed.
-    pub error: Option<&'static str>,
-    /// A human-readable error message.
-    pub error_message: Option<String>,
-    /// The stage that failed: `connect` or `query`.
-    pub error_stage: Option<&'static str>,
-    /// The addresses dialled in the last attempt.
-    pub dialled: Vec<Dialled>,
-    /// The number of query attempts.
-    pub attempts: u8,
-    /// Hops from the crawl's start nodes.
-    pub depth: Option<u32>,
-    /// The ids of the nodes that listed this peer.
-    pub via: Vec<String>,
-    /// Whether an announcement with a valid signature was seen. Implies nothing about reachability.
-    pub verified: bool,
-    /// Seconds since the peer last answered a responder's dial, as reported by the responders.
-    pub answered_dial_age_secs: Option<f64>,
-    /// The announced addresses: `ip:port` or relay URLs.
-    pub addrs: Option<Vec<String>>,
-    /// The path of the connection: `direct` or `relay`.
-    pub path: Option<&'static str>,
-    /// The round-trip time on that path, in milliseconds.
-    pub rtt_ms: Option<f64>,
-    /// The announced agent string.
-    pub agent: Option<String>,
-    /// Entries in this peer's response that failed validation, by reason.
-    pub rejected: BTreeMap<&'static str, u64>,
-    /// Statistics of the peers that it listed, if it returned any.
-    pub told: Option<Told>,
-}
-
-/// A dialled address and its outcome.
-#[derive(Debug, Clone, Serialize)]
-pub struct Dialled {
-    /// The address: `ip:port` or a relay URL.
-    pub addr: String,
-    /// `carried`, `unknown`, or an error kind.
-    pub outcome: &'static str,
-}
-
-/// Statistics of the peers that a responder listed.
-#[derive(Debug, Clone, Copy, Serialize)]
-pub struct Told {
-    /// The number of peers listed.
-    pub peers: u64,
-    /// The peers that no other responder listed; `None` while the crawl is running.
-    pub alone: Option<Alone>,
-}
-
-/// Counts of the peers that only one responder listed.
-#[derive(Debug, Clone, Copy, Serialize)]
-pub struct Alone {
-    /// The number of such peers.
-    pub known: usize,
-    /// The number that were queried.
-    pub asked: usize,
-    /// The number whose query failed.
-    pub failed: usize,
-    /// Whether nearly all of a sufficient sample failed, which warrants a warning about the
-    /// responder.
-    #[serde(skip)]
-    pub is_barren: bool,
-}
-
-/// The result of listening on the gossip topic.
-#[derive(Debug)]
-pub struct Heard<'a> {
-    /// The announcements received.
-    pub entries: Vec<PeerEntry<SignedAnnouncement>>,
-    /// The reason for stopping early, if any.
-    pub stopped_by: Option<StopReason>,
-    /// The time spent listening.
-    pub duration: Duration,
-    /// The limits that applied.
-    pub limits: &'a Limits,
+    pub omitted: Option<u64>,
+    /// The standing of the source, if its list cannot be trusted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standing: Option<String>,
 }
 
 impl Header {
     /// Creates the header of a document that `tool` writes at `now`.
     pub fn new(tool: Tool, network: &Network, now: SystemTime) -> Self {
         Self {
-            format_version: FORMAT_VERSION,
+            format_version: FORMAT_VERSION.to_owned(),
             generated_at: generated_at(now),
             tool,
             network: network.into(),
         }
+    }
+}
+
+impl Tool {
+    /// Describes a program by its name and version.
+    pub const fn new(name: &'static str, version: &'static str) -> Self {
+        Self { name: Cow::Borrowed(name), version: Cow::Borrowed(version) }
     }
 }
 
@@ -291,90 +188,170 @@ impl From<&Network> for NetworkInfo {
 impl Document {
     /// Builds a document from an RPC crawl.
     pub fn of_crawl(header: Header, report: &CrawlReport) -> Self {
+        let CrawlReport { limits, duration, .. } = report;
         let crawl = Crawl {
-            source: SourceKind::Rpc,
-            depth: Some(depth_number(report.limits.max_depth)),
+            depth: Some(depth_number(limits.max_depth)),
             complete: report.is_complete(),
-            // `Incomplete` is not reported as a stop reason: documents list only limits and
-            // interrupts there.
-            stopped_by: report
-                .stopped_by
-                .filter(|it| *it != StopReason::Incomplete)
-                .map(StopReason::as_str),
-            duration_ms: millis(report.duration),
-            limits: LimitsInfo::new(&report.limits),
+            // Documents give only limits and interrupts as reasons.
+            stopped_by: report.stopped_by.filter(|it| *it != StopReason::Incomplete),
+            ..Crawl::new(SourceKind::Rpc, None, limits, *duration)
         };
-        let graph = (report.limits.max_edges > 0).then(|| report.graph.clone());
-        Self::new(header, crawl, report.peers.iter().map(Peer::crawled).collect(), graph)
+        let graph = (limits.max_edges > 0).then(|| report.graph.clone());
+        Self::new(header, crawl, report.peers.iter().map(Row::crawled).collect(), graph)
     }
 
-    /// Builds a document from announcements received by gossip.
-    pub fn of_gossip(header: Header, heard: &Heard<'_>) -> Self {
-        let crawl = Crawl {
-            source: SourceKind::Gossip,
-            depth: None,
-            complete: heard.stopped_by.is_none(),
-            stopped_by: heard.stopped_by.map(StopReason::as_str),
-            duration_ms: millis(heard.duration),
-            limits: LimitsInfo::new(heard.limits),
+    /// Builds a document from the list of `node`, as a crawl of depth 0 finds it.
+    pub fn of_list(
+        header: Header,
+        list: &PeerList,
+        node: &PublicKey,
+        limits: &Limits,
+        duration: Duration,
+    ) -> Self {
+        let rows = list.peers.iter().map(Row::of).collect();
+        let mut document = Self::of_rows(header, rows, node, limits, duration);
+        document.set_gone(&list.gone);
+        document.set_omitted(list.n_omitted);
+        document.apply_verdict(&list.verdict);
+        document
+    }
+
+    /// Builds a document from the present peers of `node`, as a crawl of depth 0 finds them. If they
+    /// exceed the limit, the node itself is kept.
+    pub fn of_rows(
+        header: Header,
+        mut rows: Vec<Row>,
+        node: &PublicKey,
+        limits: &Limits,
+        duration: Duration,
+    ) -> Self {
+        let (node, max_peers) = (node.to_string(), limits.max_peers.get());
+        rows.sort_by(|a, b| (a.node_id != node, &a.node_id).cmp(&(b.node_id != node, &b.node_id)));
+        rows.dedup_by(|a, b| a.node_id == b.node_id);
+        let stopped_by = (rows.len() > max_peers).then_some(StopReason::MaxPeers);
+        let n_peers = rows.len().saturating_sub(1) as u64;
+        rows.truncate(max_peers);
+        rows.sort_by(|a, b| a.node_id.cmp(&b.node_id));
+        let alone = Alone { known: rows.len().saturating_sub(1), asked: 0, failed: 0 };
+        for row in &mut rows {
+            if row.node_id == node {
+                (row.status, row.attempts, row.depth) = (PeerStatus::Answered, 1, Some(0));
+                (row.via, row.told) = (Vec::new(), Some(Told { n_peers, alone: Some(alone) }));
+            } else {
+                (row.status, row.error) = (PeerStatus::NotAsked, None);
+                (row.via, row.depth) = (vec![node.clone()], Some(1));
+            }
+        }
+        let graph = (limits.max_edges > 0).then(|| {
+            let from = rows.iter().position(|it| it.node_id == node).unwrap_or_default() as u32;
+            let age = |row: &Row| row.age_secs.unwrap_or_default() as u32;
+            Graph::with_ages(rows.len(), rows.iter().zip(0..).map(|(it, to)| ((from, to), age(it))))
+        });
+        let crawl = Crawl::new(SourceKind::Rpc, stopped_by, limits, duration);
+        Self::new(header, Crawl { depth: Some(0), ..crawl }, rows, graph)
+    }
+
+    /// Builds a document from the announcements that a listener has received by gossip.
+    pub fn of_gossip(
+        header: Header,
+        entries: &[PeerEntry<SignedAnnouncement>],
+        stopped_by: Option<StopReason>,
+        limits: &Limits,
+        duration: Duration,
+    ) -> Self {
+        let row = |entry: &PeerEntry<SignedAnnouncement>| Row {
+            via: match entry.source {
+                Source::Told(by) => vec![by.to_string()],
+                Source::Own | Source::Gossip => Vec::new(),
+            },
+            ..Row::of(&Peer::from(entry.clone()))
         };
-        let mut peers: Vec<Peer> = heard.entries.iter().map(Peer::heard).collect();
+        let mut peers: Vec<Row> = entries.iter().map(row).collect();
         peers.sort_by(|a, b| a.node_id.cmp(&b.node_id));
-        let graph = (heard.limits.max_edges > 0).then(|| introducer_graph(&peers));
-        Self::new(header, crawl, peers, graph)
+        let graph = (limits.max_edges > 0).then(|| introducer_graph(&peers));
+        Self::new(
+            header,
+            Crawl::new(SourceKind::Gossip, stopped_by, limits, duration),
+            peers,
+            graph,
+        )
     }
 
     /// Builds a document from `peers`, which must be sorted by node id. `graph` refers to them by
     /// index.
-    pub fn new(header: Header, crawl: Crawl, peers: Vec<Peer>, graph: Option<Graph>) -> Self {
+    pub fn new(header: Header, crawl: Crawl, peers: Vec<Row>, graph: Option<Graph>) -> Self {
         debug_assert!(peers.is_sorted_by(|a, b| a.node_id < b.node_id), "edges are by position");
         Self {
             header,
             crawl,
-            summary: Summary::of(&peers),
+            summary: Counts::of(&peers),
             peers,
+            gone: None,
+            former: Vec::new(),
             graph,
-            check: Check::NotWanted,
-            discover: HandedOver::NotWanted,
+            agreement: None,
+            discover: None,
         }
     }
 
-    /// Returns the number of reachable peers, and whether the start nodes are isolated.
-    pub fn reach(&self) -> Reach {
-        let reachable = self.summary.known - self.summary.failed;
-        let is_other = |peer: &&Peer| peer.depth != Some(0);
-        let mut others = self.peers.iter().filter(is_other).peekable();
-        let has_others = others.peek().is_some();
-        Reach {
-            reachable,
-            isolated: has_others && others.all(|peer| peer.status == Status::Failed),
+    /// Marks the document as incomplete, unless `verdict` is complete.
+    pub fn apply_verdict(&mut self, verdict: &Verdict) {
+        self.crawl.complete &= verdict.is_complete();
+        if let Some(standing) = verdict.standing() {
+            self.distrust(standing.state);
         }
     }
 
-    /// Returns the JSON `summary` object.
-    pub fn counts(&self) -> Counts<'_> {
+    /// Marks the document as incomplete because of the `standing` of the node that has listed it.
+    pub fn distrust(&mut self, standing: StandingState) {
+        let Self { crawl, summary, .. } = self;
+        (crawl.complete, summary.standing) = (false, Some(standing.as_str().to_owned()));
+        match standing {
+            StandingState::Joining => _ = crawl.stopped_by.get_or_insert(StopReason::Timeout),
+            StandingState::Expired => {}
+            _ => (summary.reachable, summary.isolated) = (Some(summary.known.min(1)), Some(true)),
+        }
+    }
+
+    /// Records the number of members that the list [omits](PeerList::n_omitted).
+    pub fn set_omitted(&mut self, n_omitted: u64) {
+        self.summary.omitted = (n_omitted > 0).then_some(n_omitted);
+    }
+
+    /// Marks this machine's node.
+    pub fn mark_own(&mut self, own: &PublicKey) {
+        if let Some(at) = self.position(&own.to_string()) {
+            self.peers[at].is_own = true;
+        }
+    }
+
+    /// Marks the peers that are not on the network's roster.
+    pub fn mark_unlisted(&mut self, is_member: impl Fn(&PublicKey) -> bool) {
+        for peer in &mut self.peers {
+            peer.is_unlisted = peer.node_id.parse().is_ok_and(|id| !is_member(&id));
+        }
+    }
+
+    /// Returns the index of a peer in [`Self::peers`].
+    pub fn position(&self, node_id: &str) -> Option<usize> {
+        self.peers.binary_search_by(|it| it.node_id.as_str().cmp(node_id)).ok()
+    }
+
+    /// Returns the summary with its reachability, which follows from the peers unless it is set.
+    pub fn counts(&self) -> Counts {
+        let Counts { known, failed, reachable, isolated, .. } = self.summary;
+        let is_isolated = || {
+            let mut others = self.peers.iter().filter(|it| it.depth != Some(0)).peekable();
+            // A node may receive announcements from peers that the crawl cannot dial, for example
+            // when their hub is down. Such a node is not isolated.
+            others.peek().is_some()
+                && others.all(|it| it.status == PeerStatus::Failed && !it.is_present())
+        };
         Counts {
-            summary: &self.summary,
-            reach: self.reach(),
-            selected: None,
-            standing: None,
-            omitted: None,
+            reachable: Some(reachable.unwrap_or(known.saturating_sub(failed))),
+            isolated: Some(isolated.unwrap_or_else(is_isolated)),
+            ..self.summary.clone()
         }
-    }
-
-    /// Returns the reachability for a node's own document. `isolated` is whether the node has no
-    /// live neighbour.
-    pub fn reach_of_node(&self, isolated: bool) -> Reach {
-        match isolated {
-            true => Reach { reachable: self.summary.known.min(1), isolated },
-            false => Reach { isolated, ..self.reach() },
-        }
-    }
-
-    /// Returns `other` with its peers and graph replaced.
-    #[cfg(any(test, feature = "test-util"))]
-    pub(crate) fn sample(other: Self, peers: Vec<Peer>, graph: Graph) -> Self {
-        Self::new(other.header, other.crawl, peers, Some(graph))
     }
 
     /// Returns the edges as pairs of node ids.
@@ -396,25 +373,14 @@ impl Document {
         self.graph.as_ref()?.ages_secs()
     }
 
-    /// Returns the edges for serialization, if they were requested.
-    pub fn edges_json(&self) -> Option<Edges<'_>> {
-        self.graph.as_ref().map(|_| Edges(self))
-    }
-
     /// Returns the number of edges dropped because of the edge limit.
     pub fn n_edges_left_out(&self) -> u64 {
         self.graph.as_ref().map_or(0, Graph::n_left_out)
     }
 }
 
-impl Serialize for Edges<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.edges())
-    }
-}
-
 /// Returns an edge from each introducer to the peer it introduced, if both are in `peers`.
-fn introducer_graph(peers: &[Peer]) -> Graph {
+fn introducer_graph(peers: &[Row]) -> Graph {
     let positions: BTreeMap<&str, u32> =
         peers.iter().map(|peer| peer.node_id.as_str()).zip(0..).collect();
     let edges = (0..).zip(peers).flat_map(|(to, peer)| {
@@ -424,153 +390,38 @@ fn introducer_graph(peers: &[Peer]) -> Graph {
     Graph::new(peers.len(), edges)
 }
 
-impl LimitsInfo {
-    fn new(limits: &Limits) -> Self {
-        Self {
+impl Crawl {
+    fn new(
+        source: SourceKind,
+        stopped_by: Option<StopReason>,
+        limits: &Limits,
+        duration: Duration,
+    ) -> Self {
+        let limits = LimitsInfo {
             max_peers: limits.max_peers.get(),
-            timeout_secs: thousandths(limits.timeout.as_secs_f64()),
+            timeout_secs: secs(limits.timeout),
             concurrency: limits.concurrency.get(),
-        }
+        };
+        let (complete, duration_ms) = (stopped_by.is_none(), millis(duration));
+        Self { source, depth: None, complete, stopped_by, duration_ms, limits }
     }
 }
 
-impl Summary {
-    fn of(peers: &[Peer]) -> Self {
+impl Counts {
+    fn of(peers: &[Row]) -> Self {
         let mut summary = Self { known: peers.len(), ..Self::default() };
         for peer in peers {
             match peer.status {
-                Status::Answered => summary.answered += 1,
-                Status::Failed => summary.failed += 1,
-                Status::NotAsked => summary.not_asked += 1,
+                PeerStatus::Answered => summary.answered += 1,
+                PeerStatus::Failed => summary.failed += 1,
+                PeerStatus::NotAsked => summary.not_asked += 1,
             }
             for (reason, n) in &peer.rejected {
-                *summary.rejected.entry(reason).or_default() += n;
+                *summary.rejected.entry(reason.clone()).or_default() += n;
             }
         }
         summary.asked = summary.answered + summary.failed;
         summary
-    }
-}
-
-impl Status {
-    /// Returns the stable lower-case name.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Answered => "answered",
-            Self::Failed => "failed",
-            Self::NotAsked => "not_asked",
-        }
-    }
-}
-
-impl Peer {
-    /// Converts a peer from a crawl report.
-    pub fn crawled(peer: &CrawledPeer) -> Self {
-        let (status, error, error_message) = match &peer.status {
-            PeerStatus::Answered => (Status::Answered, None, None),
-            PeerStatus::NotAsked => (Status::NotAsked, None, None),
-            PeerStatus::Failed { kind, message } => {
-                (Status::Failed, Some(kind.as_str()), Some(message.clone()))
-            }
-        };
-        Self {
-            status,
-            error,
-            error_message,
-            error_stage: peer.stage.map(FailStage::as_str),
-            dialled: peer.dialled.iter().map(Dialled::of).collect(),
-            attempts: peer.attempts,
-            age_secs: peer.age.map(|age| thousandths(age.as_secs_f64())),
-            answered_dial_age_secs: peer.verified_age.map(|age| thousandths(age.as_secs_f64())),
-            depth: Some(peer.depth),
-            via: peer.via.iter().map(PublicKey::to_string).collect(),
-            rejected: peer.rejected.iter().map(|(reason, n)| (reason.as_str(), *n)).collect(),
-            told: peer.told.map(Told::of),
-            ..match &peer.announcement {
-                Some(announcement) => Self::announced(announcement),
-                None => Self::unknown(peer.node_id.to_string()),
-            }
-        }
-        .routed(peer.route)
-    }
-
-    /// Sets the path and round-trip time from `route`.
-    pub fn routed(self, route: Option<Route>) -> Self {
-        Self {
-            path: route.map(|route| route.path.as_str()),
-            rtt_ms: route.map(|route| thousandths(route.rtt.as_secs_f64() * 1e3)),
-            ..self
-        }
-    }
-
-    /// Converts an entry received by gossip.
-    fn heard(entry: &PeerEntry<SignedAnnouncement>) -> Self {
-        Self {
-            age_secs: Some(thousandths(entry.age.as_secs_f64())),
-            answered_dial_age_secs: entry.verified_age.map(|age| thousandths(age.as_secs_f64())),
-            via: match entry.source {
-                EntrySource::Told(by) => vec![by.to_string()],
-                EntrySource::Own | EntrySource::Gossip => Vec::new(),
-            },
-            ..Self::announced(&entry.announcement)
-        }
-    }
-
-    /// Creates an unqueried peer from a verified announcement.
-    pub fn announced(announcement: &SignedAnnouncement) -> Self {
-        Self {
-            name: announcement.name.clone(),
-            blob_count: Some(announcement.blob_count),
-            timestamp_secs: Some(announcement.timestamp_secs),
-            verified: true,
-            addrs: Some(announcement.addrs.iter().map(addr_text).collect()),
-            agent: Some(announcement.agent.clone()),
-            ..Self::unknown(announcement.node_id.to_string())
-        }
-    }
-
-    pub(crate) fn unknown(node_id: String) -> Self {
-        Self {
-            node_id,
-            name: None,
-            blob_count: None,
-            timestamp_secs: None,
-            age_secs: None,
-            status: Status::NotAsked,
-            error: None,
-            error_message: None,
-            error_stage: None,
-            dialled: Vec::new(),
-            attempts: 0,
-            depth: None,
-            via: Vec::new(),
-            verified: false,
-            answered_dial_age_secs: None,
-            addrs: None,
-            path: None,
-            rtt_ms: None,
-            agent: None,
-            rejected: BTreeMap::new(),
-            told: None,
-        }
-    }
-}
-
-impl Dialled {
-    fn of(dialled: &id_client::Dialled) -> Self {
-        Self { addr: addr_text(&dialled.addr), outcome: dialled.outcome.as_str() }
-    }
-}
-
-impl Told {
-    fn of(told: id_client::Told) -> Self {
-        let alone = |alone: id_client::Alone| Alone {
-            known: alone.known,
-            asked: alone.asked,
-            failed: alone.failed,
-            is_barren: alone.is_barren(),
-        };
-        Self { peers: told.n_peers, alone: told.alone.map(alone) }
     }
 }
 
@@ -598,4 +449,57 @@ pub fn addr_text(addr: &TransportAddr) -> String {
 /// Converts a duration to whole milliseconds, saturating.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Converts a duration to seconds, with three decimals.
+pub(crate) fn secs(duration: Duration) -> f64 {
+    thousandths(duration.as_secs_f64())
+}
+
+/// Rounds to three decimals.
+pub fn thousandths(number: f64) -> f64 {
+    (number * 1e3).round() / 1e3
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{num::NonZeroUsize, time::UNIX_EPOCH};
+
+    use super::*;
+    use crate::samples;
+
+    #[test]
+    fn node_that_hears_undialable_peers_is_not_isolated() {
+        let mut document = samples::complete();
+        let others = document.peers.iter_mut().filter(|peer| peer.depth != Some(0));
+        others.for_each(|peer| peer.status = PeerStatus::Failed);
+        assert_eq!(document.counts().isolated, Some(true));
+        document.set_states(&[]);
+        assert_eq!(document.counts().isolated, Some(false));
+        document.distrust(StandingState::Isolated);
+        assert_eq!(
+            (document.counts().reachable, document.counts().isolated),
+            (Some(1), Some(true))
+        );
+    }
+
+    #[test]
+    fn list_keeps_its_node_within_the_limit() {
+        let mut peers = [1, 2, 3].map(|seed| Peer::new(samples::announcement(seed, None)));
+        peers.sort_by_key(|it| it.id);
+        let listed = |max_peers| {
+            let max_peers = NonZeroUsize::new(max_peers).unwrap();
+            let limits = Limits { max_peers, max_edges: 10, ..Limits::default() };
+            let header = Header::new(Tool::default(), &Network::public(), UNIX_EPOCH);
+            let rows = peers.iter().map(Row::of).collect();
+            Document::of_rows(header, rows, &peers[2].id, &limits, Duration::ZERO)
+        };
+        let (all, two) = (listed(3), listed(2));
+        assert_eq!((all.crawl.complete, all.summary.answered, all.summary.not_asked), (true, 1, 2));
+        assert_eq!((two.crawl.complete, two.crawl.stopped_by), (false, Some(StopReason::MaxPeers)));
+        let [first, _, node] = peers.map(|it| it.id.to_string());
+        assert_eq!(two.edges().collect::<Vec<_>>(), [(&*node, &*first)]);
+        assert_eq!(two.peers[1].told.unwrap().n_peers, 2);
+        assert!(two.peers.iter().all(Row::is_up));
+    }
 }

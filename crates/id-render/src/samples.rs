@@ -8,28 +8,23 @@ use std::{
 };
 
 use id_client::{
-    Alone, CrawlReport, CrawledPeer, Depth, DialOutcome, Dialled, FailKind, FailStage, Graph,
-    Limits, PathKind, PeerStatus, RejectReason, Route, StopReason, Told,
+    Agreement, Alone, AskError, CrawlReport, CrawledPeer, Depth, DialOutcome, Dialled, FailKind,
+    FailStage, Graph, Limits, PathKind, Peer, PeerStatus, RejectReason, Route, StopReason, Told,
+    View,
     id_proto::{
-        Extensions, Network, PeerAnnouncement, PeerState, SignedAnnouncement, Tags,
+        Network, PeerAnnouncement, PeerEntry, PeerState, SignedAnnouncement, Source, StatedPeer,
         iroh_base::{SecretKey, TransportAddr},
     },
 };
 
-use crate::{
-    agreement::{Agreement, Check, View},
-    extras::Extras,
-    gone::Absence,
-    handed::{Handed, HandedOver},
-    model::{Document, Header, Peer, Status, Tool},
-};
+use crate::{Document, Handed, Header, Row, Tool};
 
 /// A string that, repeated 16 times, is a name of the maximum length.
 pub const LONG_NAME: &str = "long";
 
 /// 2025-11-20T10:00:04Z, four seconds after the announcements.
 const NOW: Duration = Duration::from_secs(ANNOUNCED_AT + 4);
-const TOOL: Tool = Tool { name: "id-cli", version: "0.1.0" };
+const TOOL: Tool = Tool::new("id-cli", "0.1.0");
 const ANNOUNCED_AT: u64 = 1_763_632_800;
 
 /// Returns the output of `render` as a string.
@@ -52,10 +47,10 @@ pub fn all() -> Vec<(&'static str, Document)> {
         ("long name", long_name()),
         ("partial", partial()),
         ("partial with edges", partial_with_edges()),
-        ("split", checked(Check::Known(split()))),
-        ("views unknown", checked(Check::Unknown)),
-        ("handed over", handed_over(HandedOver::Done(handed()))),
-        ("not handed over", handed_over(HandedOver::Nothing)),
+        ("split", checked(Some(split()))),
+        ("views unknown", checked(None)),
+        ("handed over", handed_over(Some(handed()))),
+        ("not handed over", handed_over(None)),
     ]
 }
 
@@ -100,24 +95,21 @@ pub fn partial() -> Document {
         ..answered(3, None, 2, &[2, 1, 4])
     };
     let by_relay = Route { path: PathKind::Relay, rtt: Duration::from_micros(48_260) };
-    Document::of_crawl(
-        header(),
-        &CrawlReport {
-            stopped_by: Some(StopReason::Timeout),
-            limits: Limits {
-                max_depth: Depth::Unlimited,
-                timeout: Duration::from_millis(2500),
-                max_peers: NonZeroUsize::new(10).unwrap(),
-                ..Limits::default()
-            },
-            ..report(vec![
-                CrawledPeer { route: Some(by_relay), ..answered(1, Some("ash"), 0, &[]) },
-                forger,
-                not_asked,
-                unreachable(4),
-            ])
+    untagged(&CrawlReport {
+        stopped_by: Some(StopReason::Timeout),
+        limits: Limits {
+            max_depth: Depth::Unlimited,
+            timeout: Duration::from_millis(2500),
+            max_peers: NonZeroUsize::new(10).unwrap(),
+            ..Limits::default()
         },
-    )
+        ..report(vec![
+            CrawledPeer { route: Some(by_relay), ..answered(1, Some("ash"), 0, &[]) },
+            forger,
+            not_asked,
+            unreachable(4),
+        ])
+    })
 }
 
 /// Returns [`partial`] with edges, and with a name that needs escaping.
@@ -131,8 +123,8 @@ pub fn partial_with_edges() -> Document {
 }
 
 /// Returns a crawl with this import result.
-pub fn handed_over(discover: HandedOver) -> Document {
-    Document { discover, ..complete() }
+pub fn handed_over(discover: Option<Handed>) -> Document {
+    Document { discover: Some(discover), ..complete() }
 }
 
 /// Returns the counts of an import of three peers.
@@ -142,8 +134,8 @@ pub fn handed() -> Handed {
 }
 
 /// Returns a crawl with this view comparison.
-pub fn checked(check: Check) -> Document {
-    Document { check, ..complete() }
+pub fn checked(agreement: Option<Agreement>) -> Document {
+    Document { agreement: Some(agreement), ..complete() }
 }
 
 /// Returns the comparison of a network partitioned into three and two peers.
@@ -190,11 +182,11 @@ pub fn crawled(
     let template = complete().peers.remove(0);
     let mut numbers: Vec<usize> = (0..n_peers).filter(|i| depths.contains_key(i)).collect();
     numbers.sort_by_key(|i| id(*i));
-    let peers = numbers.iter().map(|i| Peer {
+    let peers = numbers.iter().map(|i| Row {
         node_id: id(*i),
         name: Some(format!("node {i}")),
-        status: if fails(*i) { Status::Failed } else { Status::Answered },
-        error: fails(*i).then_some("timeout"),
+        status: if fails(*i) { PeerStatus::Failed } else { PeerStatus::Answered },
+        error: fails(*i).then(|| "timeout".into()),
         depth: Some(depths[i]),
         via: via.remove(i).unwrap_or_default(),
         ..template.clone()
@@ -203,7 +195,8 @@ pub fn crawled(
     let edges = knows.iter().filter(|(from, _)| !fails(*from));
     let edges = edges.filter_map(|(from, to)| Some((position(from)?, position(to)?)));
     let graph = Graph::new(numbers.len(), edges);
-    Document::sample(complete(), peers.collect(), graph)
+    let Document { header, crawl, .. } = complete();
+    Document::new(header, crawl, peers.collect(), Some(graph))
 }
 
 /// Returns a deterministic, uniformly distributed node id. It need not be a valid key.
@@ -220,10 +213,10 @@ pub fn id(i: usize) -> String {
 /// Returns a peer whose name and error message contain terminal escapes.
 pub fn hostile() -> Document {
     let name = "\x1b]0;owned\x07\u{202e}gpj\n\tnew\u{9b}31m";
-    let message = "\x1b[2Jgone\r\n".to_owned();
-    let status = PeerStatus::Failed { kind: FailKind::Internal, message };
+    let (status, error) =
+        (PeerStatus::Failed, Some(AskError::new(FailKind::Internal, "\x1b[2Jgone\r\n")));
     let stage = Some(FailStage::Query);
-    document(vec![CrawledPeer { status, stage, ..answered(1, Some(name), 0, &[]) }])
+    document(vec![CrawledPeer { status, error, stage, ..answered(1, Some(name), 0, &[]) }])
 }
 
 /// Returns a peer with a name of the maximum length.
@@ -232,7 +225,14 @@ pub fn long_name() -> Document {
 }
 
 fn document(peers: Vec<CrawledPeer>) -> Document {
-    Document::of_crawl(header(), &report(peers))
+    untagged(&report(peers))
+}
+
+/// Returns the document of a crawl without tags, as before version 1.2.
+fn untagged(report: &CrawlReport) -> Document {
+    let mut document = Document::of_crawl(header(), report);
+    document.peers.iter_mut().for_each(|peer| peer.tags = None);
+    document
 }
 
 fn header() -> Header {
@@ -258,6 +258,7 @@ fn answered(seed: u8, name: Option<&str>, depth: u32, via: &[u8]) -> CrawledPeer
         age: Some(Duration::from_micros(4_200_400)),
         verified_age: Some(Duration::from_secs(61)),
         status: PeerStatus::Answered,
+        error: None,
         stage: None,
         dialled: dialled(seed, [DialOutcome::Unknown, DialOutcome::Carried]),
         attempts: 1,
@@ -270,12 +271,12 @@ fn answered(seed: u8, name: Option<&str>, depth: u32, via: &[u8]) -> CrawledPeer
 }
 
 fn unreachable(seed: u8) -> CrawledPeer {
-    let message = "no answer in time".to_owned();
     CrawledPeer {
         announcement: None,
         age: None,
         verified_age: None,
-        status: PeerStatus::Failed { kind: FailKind::Timeout, message },
+        status: PeerStatus::Failed,
+        error: Some(AskError::new(FailKind::Timeout, "no answer in time")),
         stage: Some(FailStage::Connect),
         dialled: dialled(seed, [DialOutcome::Forbidden, DialOutcome::Failed(FailKind::Timeout)]),
         route: None,
@@ -296,24 +297,34 @@ fn addrs(seed: u8) -> Vec<TransportAddr> {
     ]
 }
 
-/// Returns tags for the first two peers, the second as suspected, and a peer lost an hour ago.
-pub fn extras() -> Extras {
-    let tagged = |seed, tags: &[(&str, &str)]| {
-        let announcement = announcement(seed, None).statement().clone();
-        let tags = Tags::new(tags.iter().copied()).unwrap();
-        SignedAnnouncement::sign_with(announcement, Extensions::new(&tags), &key(seed)).unwrap()
-    };
-    let (suspect, lost) = (announcement(2, None), announcement(9, Some("cellar\u{202e}")));
-    let mut absence = Absence::default();
-    let now = UNIX_EPOCH + Duration::from_secs(ANNOUNCED_AT + 3600);
-    absence.add(&suspect, PeerState::Suspected, Duration::ZERO, now);
-    absence.add(&lost, PeerState::Lost, Duration::from_secs(3600), now);
-    let mut extras = Extras::of_announcements(&[
-        tagged(1, &[("role", "db"), ("version", "1.2")]),
-        tagged(2, &[("note", "<b>\"&\u{202e}")]),
+/// Returns `document` with tags for the first two peers, the second as suspected, and a peer lost an
+/// hour ago.
+pub fn detailed(mut document: Document) -> Document {
+    let tagged: [(u8, &[_]); 2] =
+        [(1, &[("role", "db"), ("version", "1.2")]), (2, &[("note", "<b>\"&\u{202e}")])];
+    let tagged = tagged.map(|(seed, tags)| (key(seed).public().to_string(), tags));
+    for peer in &mut document.peers {
+        let own = tagged.iter().find(|it| it.0 == peer.node_id).map_or(&[][..], |it| it.1);
+        peer.tags = Some(peer.verified.then(|| tags(own)));
+    }
+    document.set_states(&[
+        stated(announcement(2, None), PeerState::Suspected),
+        stated(announcement(9, Some("cellar\u{202e}")), PeerState::Lost),
     ]);
-    extras.absence = Some(absence);
-    extras
+    document
+}
+
+/// Returns the tags of a row.
+pub fn tags(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+/// Returns a peer that is suspected, or that went an hour ago.
+pub fn stated(announcement: SignedAnnouncement, state: PeerState) -> Peer {
+    let (age, gone_for) = (Duration::ZERO, Duration::from_secs(3600));
+    let entry = PeerEntry { announcement, age, verified_age: None, source: Source::Gossip };
+    let now = UNIX_EPOCH + Duration::from_secs(ANNOUNCED_AT) + gone_for;
+    Peer::stated(StatedPeer { entry, state, gone_for }, now)
 }
 
 /// Returns the signed announcement of the peer with this seed.

@@ -2,37 +2,24 @@
 
 use id_client::Graph;
 
-use crate::{
-    extras::Extras,
-    gone::GonePeer,
-    model::{Document, Peer},
-};
+use crate::{Document, Row};
 
 impl Document {
-    /// Keeps only the matching peers, and the edges between them. The counts still include all,
-    /// and `selected` has the number of kept ones.
-    pub fn retain(
-        &mut self,
-        extras: &mut Extras,
-        keeps: impl Fn(&Peer, &Extras) -> bool,
-        keeps_gone: impl Fn(&GonePeer) -> bool,
-    ) {
-        extras.reach = Some(extras.counts(self).reach);
+    /// Keeps only the matching present and gone peers, and the edges between them. The counts still
+    /// include all, and `selected` has the number of kept ones.
+    pub fn retain(&mut self, keeps: impl Fn(&Row) -> bool) {
+        self.summary = self.counts();
         let (mut next, mut positions) = (0.., Vec::new());
         self.peers.retain(|peer| {
-            let position = if keeps(peer, extras) { next.next() } else { None };
+            let position = if keeps(peer) { next.next() } else { None };
             positions.push(position);
             position.is_some()
         });
         if self.peers.len() < positions.len() {
-            extras.n_selected = Some(self.peers.len());
+            self.summary.selected = Some(self.peers.len());
             self.graph = self.graph.as_ref().map(|graph| subgraph(graph, &positions));
         }
-        if let Some(absence) = &mut extras.absence {
-            absence.gone.retain(&keeps_gone);
-            absence.replaced.retain(&keeps_gone);
-            absence.revoked.retain(&keeps_gone);
-        }
+        self.gone.iter_mut().chain([&mut self.former]).for_each(|rows| rows.retain(&keeps));
     }
 }
 

@@ -7,62 +7,51 @@ use id_client::id_proto::{
     services::{Health, Offer, ServiceName, unchecked},
 };
 
-use crate::{extras::Extras, gone::GonePeer, model::Peer};
+use crate::Row;
 
 type Tags = BTreeMap<String, String>;
 
-impl Extras {
-    /// Returns a peer's services, those that are up last.
-    pub fn services_of(&self, peer: &Peer) -> Vec<Offer> {
-        self.tags_of(peer).map_or_else(Vec::new, |tags| offers(tags, self.host_state(peer)))
-    }
-
-    /// Returns whether a peer announces that `service` has no health check.
-    pub fn is_unchecked(&self, peer: &Peer, service: &ServiceName) -> bool {
-        unchecked::contains(service, |key| self.tags_of(peer)?.get(key).map(String::as_str))
-    }
-
-    /// Returns whether a peer announces that it is a hub.
-    pub fn is_hub(&self, peer: &Peer) -> bool {
-        self.tags_of(peer).is_some_and(|tags| tags.contains_key(hub::TAG))
-    }
-
-    /// Returns the state of a listed peer, which counts as present unless a node reports otherwise.
-    pub(crate) fn host_state(&self, peer: &Peer) -> PeerState {
-        let state = self.absence.as_ref().and_then(|absence| absence.state_of(peer));
-        state.and_then(PeerState::from_name).unwrap_or(PeerState::Here)
-    }
-}
-
-impl GonePeer {
-    /// Returns whether the peer is gone without a reason, as is a member that was never seen.
-    pub fn is_missing(&self) -> bool {
-        PeerState::from_name(self.state).is_none_or(PeerState::is_missing)
-    }
-
-    /// Returns whether the peer [may be off](is_intermittent).
-    pub fn is_intermittent(&self) -> bool {
-        is_intermittent(|key| self.tags.get(key).map(String::as_str))
-    }
-
-    /// Returns the last services of a missing peer, all of which are unreachable.
+impl Row {
+    /// Returns the services, those that are up last. A gone peer has services only if it is missing,
+    /// and all of them are unreachable.
     pub fn services(&self) -> Vec<Offer> {
-        if self.is_missing() { self.missed(PeerState::Lost) } else { Vec::new() }
+        if self.is_gone() && (!self.is_missing() || self.is_intermittent()) {
+            return Vec::new();
+        }
+        offers(self.tags(), self.host_state())
     }
 
     /// Returns the last services of a peer that has left, for [`add_last_hosts`].
     pub fn left_services(&self) -> Vec<Offer> {
-        let has_left = self.state == PeerState::Left.as_str();
-        if has_left { self.missed(PeerState::Left) } else { Vec::new() }
+        if self.state() != Some(PeerState::Left) || self.is_intermittent() {
+            return Vec::new();
+        }
+        offers(self.tags(), PeerState::Left)
     }
 
-    fn missed(&self, state: PeerState) -> Vec<Offer> {
-        if self.is_intermittent() { Vec::new() } else { offers(&self.tags, state) }
+    /// Returns whether a listed peer announces that `service` has no health check.
+    pub fn is_unchecked(&self, service: &ServiceName) -> bool {
+        !self.is_gone() && unchecked::contains(service, |key| self.tag(key))
     }
 
-    /// Returns whether the peer was a hub.
+    /// Returns whether the peer announces that it is a hub.
     pub fn is_hub(&self) -> bool {
-        self.tags.contains_key(hub::TAG)
+        self.tag(hub::TAG).is_some()
+    }
+
+    /// Returns whether the peer is gone without a reason, as is a member that was never seen.
+    pub fn is_missing(&self) -> bool {
+        self.host_state().is_missing()
+    }
+
+    /// Returns whether the peer [may be off](is_intermittent).
+    pub fn is_intermittent(&self) -> bool {
+        is_intermittent(|key| self.tag(key))
+    }
+
+    /// Returns the state. If no node reports one, a listed peer counts as present.
+    pub(crate) fn host_state(&self) -> PeerState {
+        self.state().unwrap_or(if self.is_gone() { PeerState::Lost } else { PeerState::Here })
     }
 }
 

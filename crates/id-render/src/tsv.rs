@@ -13,26 +13,19 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use crate::{
-    Extras,
-    model::{Document, Peer, Status},
-    text,
-};
+use id_client::PeerStatus;
+
+use crate::{Document, Row, text};
 
 /// Writes `document` as TSV.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
-    render_with(document, &Extras::default(), out)
-}
-
-/// Writes `document` as TSV, with the peers' states in `extras`.
-pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     let now = humantime::parse_rfc3339(&document.header.generated_at).ok();
     let now = now.and_then(|it| it.duration_since(UNIX_EPOCH).ok());
     document.peers.iter().try_for_each(|peer| {
         let name = text::string(peer.name.as_deref());
         let guard = if peer.name.is_some() && is_special(&name) { "'" } else { "" };
         let blob_count = text::number(peer.blob_count);
-        let seen = now.zip(silent_secs(peer, extras));
+        let seen = now.zip(silent_secs(peer));
         let seen = seen.map(|(now, secs)| now.as_secs().saturating_sub(secs as u64));
         let last_seen = text::moment(seen.or(peer.timestamp_secs));
         writeln!(out, "{}\t{guard}{name}\t{blob_count}\t{last_seen}", peer.node_id)
@@ -47,13 +40,13 @@ fn is_special(text: &str) -> bool {
 }
 
 /// Returns the time since the peer's last sign of life, if it is known.
-fn silent_secs(peer: &Peer, extras: &Extras) -> Option<f64> {
+fn silent_secs(peer: &Row) -> Option<f64> {
     // A response without a dial was replayed from the journal of an earlier crawl, so it does not
     // show that the peer is alive now.
-    if peer.status == Status::Answered && !peer.dialled.is_empty() {
+    if peer.status == PeerStatus::Answered && !peer.dialled.is_empty() {
         return Some(0.0);
     }
-    extras.absence.as_ref()?.seen_secs(&peer.node_id).or(peer.is_up(extras).then_some(0.0))
+    peer.silent_secs.or((peer.state.is_some() && peer.is_up()).then_some(0.0))
 }
 
 #[cfg(test)]
@@ -77,17 +70,14 @@ ed4928c628d1c2c6eae90338905995612959273a5c63f93636c14614ac8737d1	-	21	2025-11-20
 
     #[test]
     fn live_peer_was_seen_at_the_time_of_the_document() {
-        let (mut document, mut extras) = (samples::complete(), crate::Extras::default());
+        let mut document = samples::complete();
         document.header.generated_at = "2025-11-20T10:30:00Z".to_owned();
-        document.peers.iter_mut().for_each(|it| it.status = crate::Status::NotAsked);
-        let count = |extras: &_, time| {
-            let mut out = Vec::new();
-            tsv::render_with(&document, extras, &mut out).unwrap();
-            String::from_utf8(out).unwrap().matches(time).count()
-        };
-        assert_eq!(count(&extras, "T10:00:00Z"), document.peers.len());
-        extras.absence = Some(crate::Absence::default());
-        assert_eq!(count(&extras, "T10:30:00Z"), document.peers.len());
+        document.peers.iter_mut().for_each(|it| it.status = id_client::PeerStatus::NotAsked);
+        let count =
+            |document: &_, time| samples::rendered(tsv::render, document).matches(time).count();
+        assert_eq!(count(&document, "T10:00:00Z"), document.peers.len());
+        document.set_states(&[]);
+        assert_eq!(count(&document, "T10:30:00Z"), document.peers.len());
     }
 
     #[test]

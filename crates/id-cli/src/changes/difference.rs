@@ -2,18 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use id_render::{Document, Row};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::document::{Document, Peer};
-
 /// The difference between an older document `a` and a newer one `b`.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(crate) struct Difference<'a> {
-    pub(crate) came: Vec<&'a Peer>,
-    pub(crate) went: Vec<&'a Peer>,
+    pub(crate) came: Vec<&'a Row>,
+    pub(crate) went: Vec<&'a Row>,
     /// Peers in both documents that differ, in their newer state.
-    pub(crate) changed: Vec<(&'a Peer, Vec<Change>)>,
+    pub(crate) changed: Vec<(&'a Row, Vec<Change>)>,
     /// `None` unless both documents have edges.
     pub(crate) edges: Option<EdgeDifference<'a>>,
 }
@@ -39,15 +38,14 @@ impl<'a> Difference<'a> {
     }
 
     /// Compares peers, without edges.
-    pub(crate) fn of_peers(a: &'a BTreeMap<String, Peer>, b: &'a BTreeMap<String, Peer>) -> Self {
-        let missing_in = |other: &'a BTreeMap<String, Peer>| {
-            move |(id, peer)| (!other.contains_key::<String>(id)).then_some(peer)
-        };
-        let both = b.iter().filter_map(|(id, now)| Some((a.get(id)?, now)));
+    pub(crate) fn of_peers<I: IntoIterator<Item = &'a Row>>(a: I, b: I) -> Self {
+        let by_id = |peers: I| peers.into_iter().map(|it| (it.node_id.as_str(), it));
+        let [a, b] = [a, b].map(|peers| BTreeMap::from_iter(by_id(peers)));
+        let both = b.iter().filter_map(|(id, now)| Some((*a.get(id)?, *now)));
         let changed = both.map(|(before, now)| (now, changes(before, now)));
         Self {
-            came: b.iter().filter_map(missing_in(a)).collect(),
-            went: a.iter().filter_map(missing_in(b)).collect(),
+            came: b.values().copied().filter(|it| !a.contains_key(&*it.node_id)).collect(),
+            went: a.values().copied().filter(|it| !b.contains_key(&*it.node_id)).collect(),
             changed: changed.filter(|(_, changes)| !changes.is_empty()).collect(),
             edges: None,
         }
@@ -74,7 +72,8 @@ impl<'a> Difference<'a> {
 
 impl<'a> EdgeDifference<'a> {
     fn of(a: &'a Document, b: &'a Document) -> Option<Self> {
-        let (a, b) = (set(a.edges.as_ref()?), set(b.edges.as_ref()?));
+        a.graph.as_ref().and(b.graph.as_ref())?;
+        let (a, b): (BTreeSet<_>, BTreeSet<_>) = (a.edges().collect(), b.edges().collect());
         Some(Self {
             came: b.difference(&a).copied().collect(),
             went: a.difference(&b).copied().collect(),
@@ -82,16 +81,12 @@ impl<'a> EdgeDifference<'a> {
     }
 }
 
-fn set(edges: &[(String, String)]) -> BTreeSet<(&str, &str)> {
-    edges.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect()
-}
-
 /// The compared fields, in output order.
 pub(crate) const FIELDS: [&str; 9] =
     ["status", "error", "name", "blob_count", "agent", "path", "depth", "addrs", "tags"];
 
 /// Returns the values of the [`FIELDS`].
-fn values(peer: &Peer) -> [Value; FIELDS.len()] {
+fn values(peer: &Row) -> [Value; FIELDS.len()] {
     let mut addrs = peer.addrs.clone();
     // Their order is irrelevant.
     addrs.iter_mut().for_each(|addrs| addrs.sort());
@@ -104,11 +99,11 @@ fn values(peer: &Peer) -> [Value; FIELDS.len()] {
         json!(peer.path),
         json!(peer.depth),
         json!(addrs),
-        json!(peer.tags.as_ref().filter(|tags| !tags.is_empty())),
+        json!((!peer.tags().is_empty()).then(|| peer.tags())),
     ]
 }
 
-fn changes(before: &Peer, now: &Peer) -> Vec<Change> {
+fn changes(before: &Row, now: &Row) -> Vec<Change> {
     let pairs = FIELDS.into_iter().zip(values(before).into_iter().zip(values(now)));
     let changed = pairs.filter(|(_, (from, to))| from != to);
     changed.map(|(field, (from, to))| Change { field, from, to }).collect()
@@ -121,15 +116,14 @@ pub(crate) fn doubts(a: &Document, b: &Document) -> Vec<String> {
         if !document.crawl.complete {
             doubts.push(format!("the {which} crawl is incomplete: missing peers may still be up"));
         }
-        if document.edges_left_out > 0 {
-            let n = document.edges_left_out;
+        if let n @ 1.. = document.n_edges_left_out() {
             doubts.push(format!("the {which} crawl left {n} edges out"));
         }
     }
     if a.crawl.source != b.crawl.source || a.crawl.depth != b.crawl.depth {
         doubts.push("the crawls differ in source or depth".to_owned());
     }
-    if a.edges.is_some() != b.edges.is_some() {
+    if a.graph.is_some() != b.graph.is_some() {
         doubts.push("only one crawl was made with --edges; edges are not compared".to_owned());
     }
     doubts
@@ -216,9 +210,9 @@ mod tests {
             let built = |names: &std::collections::BTreeMap<u8, String>| {
                 let mut built = document(&sample()).unwrap();
                 let peers = names.iter().map(|(i, name)| {
-                    let node_id = format!("{i:064x}");
-                    (node_id.clone(), Peer { node_id, name: Some(name.clone()), ..Peer::default() })
+                    Row { node_id: format!("{i:064x}"), name: Some(name.clone()), ..Row::default() }
                 });
+                built.graph = None;
                 built.peers = peers.collect();
                 built
             };

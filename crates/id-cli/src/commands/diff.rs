@@ -6,9 +6,10 @@ use std::{
 };
 
 use anyhow::{Error, Result};
+use id_render::Document;
 
 use crate::{
-    changes::{self, Difference, Document},
+    changes::{self, Difference},
     cli::DiffArgs,
     exit::{CliError, Exit, is_closed_pipe},
     output::diff,
@@ -17,8 +18,8 @@ use crate::{
 
 pub(crate) fn run(args: &DiffArgs) -> Result<Exit> {
     let (a, b) = (changes::read(&args.a)?, changes::read(&args.b)?);
-    if a.network.tag != b.network.tag && !has_new_secret(&a, &b) {
-        let (a, b) = (&a.network.tag, &b.network.tag);
+    if a.header.network.tag != b.header.network.tag && !has_new_secret(&a, &b) {
+        let (a, b) = (&a.header.network.tag, &b.header.network.tag);
         return Err(
             CliError::usage(format!("the crawls are of different networks: {a} and {b}")).into()
         );
@@ -31,8 +32,10 @@ pub(crate) fn run(args: &DiffArgs) -> Result<Exit> {
 
 /// Returns whether both crawls are of one private network, whose tag has changed with its secret.
 fn has_new_secret(a: &Document, b: &Document) -> bool {
-    (a.network.private && b.network.private && a.network.topic == b.network.topic)
-        && a.peers.keys().any(|id| b.peers.contains_key(id))
+    (a.header.network.private
+        && b.header.network.private
+        && a.header.network.topic == b.header.network.topic)
+        && a.peers.iter().any(|it| b.position(&it.node_id).is_some())
 }
 
 fn print(

@@ -6,10 +6,10 @@ use std::{
 };
 
 use id_client::{
-    AskError, Client, SecretSwitch, Standing, StartNode, Verdict,
+    AskError, Client, Peer, SecretSwitch, Standing, StartNode, Verdict,
     id_proto::{NetworkTag, PeerState, StatusReport, iroh_base::EndpointAddr},
 };
-use id_render::{Absence, GonePeer, sanitize, text};
+use id_render::{Row, sanitize, text};
 use tokio::time::Instant;
 
 use crate::{context::CommandContext, doctor::hub_advice, exit::CliError, relays::Relays, stderr};
@@ -20,8 +20,16 @@ use crate::{context::CommandContext, doctor::hub_advice, exit::CliError, relays:
 const SILENT_WAIT: Duration = Duration::from_secs(2);
 
 /// Queries a node for its suspected and gone peers.
-pub(super) async fn absence(client: Client, node: EndpointAddr) -> Result<Absence, AskError> {
-    Ok(Absence::of(client.connect(node).await?.states().await?, SystemTime::now()))
+pub(super) async fn absence(client: Client, node: EndpointAddr) -> Result<Vec<Peer>, AskError> {
+    let (states, now) = (client.connect(node).await?.states().await?, SystemTime::now());
+    Ok(states.into_iter().map(|it| Peer::stated(it, now)).collect())
+}
+
+/// Returns the state of a gone or revoked peer among a node's suspected and gone ones.
+pub(crate) fn how_gone(stated: &[Peer], node_id: &str) -> Option<&'static str> {
+    let id = node_id.parse().ok()?;
+    let state = stated.iter().find(|it| it.id == id)?.state;
+    (!state.is_present() && state != PeerState::Replaced).then(|| state.as_str())
 }
 
 /// Returns the message that explains why a node's peer list is incomplete. Returns `None` if the
@@ -94,14 +102,15 @@ impl TableWait {
 /// matches `is_target` is gone, or the node has advice about hubs.
 pub(super) async fn with_dial_advice(
     error: CliError,
-    is_target: impl Fn(&GonePeer) -> bool,
+    is_target: impl Fn(&Row) -> bool,
     ctx: &CommandContext,
 ) -> CliError {
     let hint = async {
         let (client, node, status) = local_status(ctx).await?;
         let absence = absence(client, node).await.unwrap_or_default();
-        let gone = absence.gone.iter().filter(|it| is_target(it));
-        let gone = gone.min_by(|a, b| a.gone_secs.total_cmp(&b.gone_secs)).and_then(departure);
+        let gone = absence.iter().filter(|it| it.state.is_missing() || it.state == PeerState::Left);
+        let gone = gone.filter(|it| is_target(&Row::of(it))).min_by_key(|it| it.gone_for());
+        let gone = gone.and_then(|it| departure(&Row::of(it)));
         let advice = hub_advice(&status.channels.iter().cloned().collect::<BTreeMap<_, _>>());
         let advice =
             advice.map(|it| format!("if it is up and behind NAT: {}", sanitize::text(&it)));
@@ -137,10 +146,10 @@ async fn local_status(ctx: &CommandContext) -> Option<(Client, EndpointAddr, Sta
 }
 
 /// Describes a peer that is known to be down.
-fn departure(peer: &GonePeer) -> Option<String> {
+fn departure(peer: &Row) -> Option<String> {
     let name = peer.name.as_deref().unwrap_or(text::short_id(&peer.node_id));
-    let age = text::age(Some(peer.gone_secs));
-    match PeerState::from_name(peer.state)? {
+    let age = text::age(peer.gone_secs);
+    match peer.state()? {
         PeerState::Left => Some(format!("{name} left {age} ago: its node was stopped")),
         PeerState::Lost => Some(format!("{name} was lost {age} ago: check that its node runs")),
         PeerState::Revoked => Some(format!("{name} was revoked, or the access lists exclude it")),

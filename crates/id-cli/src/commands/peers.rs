@@ -41,7 +41,7 @@ use crate::{
     source::{Source, Wanted},
     stderr, wrap,
 };
-use id_render::{Document, Extras, Header};
+use id_render::{Document, Header};
 
 /// Maximum number of peers in the plain table, and in the table of a node.
 const MAX_LISTED: NonZeroUsize = NonZeroUsize::new(MAX_KNOWN).expect("not zero");
@@ -78,7 +78,7 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     if let Some(roster) = roster.filter(|it| it.topic() == settings.network.topic()) {
         let now = unix_now();
         if is_table {
-            outcome.extras.mark_unlisted(&outcome.document, |id| roster.member(id, now).is_some());
+            outcome.document.mark_unlisted(|id| roster.member(id, now).is_some());
         }
         let named =
             outcome.document.peers.iter().filter_map(|it| Some((&it.node_id, it.name.as_ref()?)));
@@ -88,8 +88,8 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
         outcome.namesakes =
             named.filter(|(id, name)| inherits(id, name.as_str())).map(|it| it.0.clone()).collect();
     }
-    let hidden = printer.hidden_note(&outcome.document, &outcome.extras);
-    printer.finish(&outcome.document, &outcome.extras)?;
+    let hidden = printer.hidden_note(&outcome.document);
+    printer.finish(&outcome.document)?;
     if settings.output.progress.prints_notes() {
         hidden.iter().for_each(|note| stderr::note(note));
     }
@@ -203,8 +203,8 @@ async fn attempt(
 
 /// Warns if none of the queried nodes had the large tags of some peers, because tag filters may
 /// then miss those peers.
-fn warn_of_incomplete_tags(Outcome { document, extras, .. }: &Outcome) {
-    let n_peers = document.peers.iter().filter(|peer| extras.lacks_tags(peer)).count();
+fn warn_of_incomplete_tags(Outcome { document, .. }: &Outcome) {
+    let n_peers = document.peers.iter().filter(|peer| peer.tags_incomplete).count();
     if n_peers > 0 {
         stderr::warning(&format!(
             "peers with incomplete tags: {n_peers}; the queried nodes lack them"
@@ -277,7 +277,6 @@ struct Search<'a> {
 #[derive(Debug)]
 struct Outcome {
     document: Document,
-    extras: Extras,
     stopped_by: Option<StopReason>,
     verdict: Verdict,
     /// The announcements to import.

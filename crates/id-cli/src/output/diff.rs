@@ -10,14 +10,14 @@ use serde::Serialize;
 use serde_json::Value;
 
 use id_render::{
-    Tool,
+    Document, Row, Tool,
     json::pretty,
     model::{FORMAT_VERSION, generated_at},
     sanitize, text,
 };
 
 use crate::{
-    changes::{Change, Difference, Document, EdgeDifference, Peer},
+    changes::{Change, Difference, EdgeDifference},
     output::TOOL,
 };
 
@@ -35,7 +35,7 @@ pub(crate) fn text(difference: &Difference<'_>, out: &mut impl Write) -> io::Res
     came.iter().try_for_each(|edge| writeln!(out, "+ {}", arrow(edge)))
 }
 
-pub(super) fn named(peer: &Peer) -> String {
+pub(super) fn named(peer: &Row) -> String {
     format!("{}  {}", text::short_id(&peer.node_id), text::string(peer.name.as_deref()))
 }
 
@@ -71,11 +71,11 @@ pub(crate) fn json(
         same: difference.is_empty(),
         a: Side::of(a),
         b: Side::of(b),
-        came: came.iter().copied().map(Row::of).collect(),
-        went: went.iter().copied().map(Row::of).collect(),
+        came: came.iter().copied().map(Named::of).collect(),
+        went: went.iter().copied().map(Named::of).collect(),
         changed: changed
             .iter()
-            .map(|(peer, all)| Changed { peer: Row::of(peer), changes: ends(all) })
+            .map(|(peer, all)| Changed { peer: Named::of(peer), changes: ends(all) })
             .collect(),
         edges: edges.as_ref(),
     };
@@ -96,8 +96,8 @@ struct Report<'a> {
     same: bool,
     a: Side<'a>,
     b: Side<'a>,
-    came: Vec<Row<'a>>,
-    went: Vec<Row<'a>>,
+    came: Vec<Named<'a>>,
+    went: Vec<Named<'a>>,
     changed: Vec<Changed<'a>>,
     edges: Option<&'a EdgeDifference<'a>>,
 }
@@ -113,7 +113,7 @@ struct Side<'a> {
 impl<'a> Side<'a> {
     fn of(document: &'a Document) -> Self {
         Self {
-            generated_at: &document.generated_at,
+            generated_at: &document.header.generated_at,
             complete: document.crawl.complete,
             known: document.peers.len(),
         }
@@ -121,22 +121,22 @@ impl<'a> Side<'a> {
 }
 
 #[derive(Serialize)]
-struct Row<'a> {
+struct Named<'a> {
     node_id: &'a str,
     name: Option<&'a str>,
     status: &'a str,
 }
 
-impl<'a> Row<'a> {
-    fn of(peer: &'a Peer) -> Self {
-        Self { node_id: &peer.node_id, name: peer.name.as_deref(), status: &peer.status }
+impl<'a> Named<'a> {
+    fn of(peer: &'a Row) -> Self {
+        Self { node_id: &peer.node_id, name: peer.name.as_deref(), status: peer.status.as_str() }
     }
 }
 
 #[derive(Serialize)]
 struct Changed<'a> {
     #[serde(flatten)]
-    peer: Row<'a>,
+    peer: Named<'a>,
     changes: BTreeMap<&'static str, Ends>,
 }
 

@@ -24,14 +24,13 @@ use clap::ValueEnum;
 
 use id_client::CrawledPeer;
 pub(crate) use id_render::text::{short_duration, short_id};
-use id_render::{Document, Extras, Header, Peer, Tool, dot, graphml, json, jsonl, svg, tsv};
+use id_render::{Document, Header, Row, Tool, dot, graphml, json, jsonl, svg, tsv};
 
 pub(crate) use self::table::Detail;
 use crate::filter::PeerFilter;
 
 /// The `tool` field of JSON documents.
-pub(crate) const TOOL: Tool =
-    Tool { name: env!("CARGO_PKG_NAME"), version: env!("CARGO_PKG_VERSION") };
+pub(crate) const TOOL: Tool = Tool::new(env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"));
 
 /// Maximum number of gone peers that the plain table of a public network lists. Origin: a few are
 /// likely the user's own machines, and more would bury the live ones.
@@ -118,14 +117,13 @@ impl<W: Write> Printer<W> {
         let PrintMode::Lines(lines) = &mut self.how else {
             return Ok(());
         };
-        let extras = Extras::of_announcements(&peer.announcement);
-        let peer = Peer::crawled(peer);
-        if self.only.is_of(&peer, &extras) { lines.peer_with(&peer, &extras) } else { Ok(()) }
+        let peer = Row::crawled(peer);
+        if self.only.is_of(&peer) { lines.peer(&peer) } else { Ok(()) }
     }
 
     /// Returns a note on the gone peers that [`Self::finish`] only counts.
-    pub(crate) fn hidden_note(&self, document: &Document, extras: &Extras) -> Option<String> {
-        let n_gone = extras.absence.as_ref()?.gone.len();
+    pub(crate) fn hidden_note(&self, document: &Document) -> Option<String> {
+        let n_gone = document.gone().len();
         let is_plain = matches!(self.how, PrintMode::AtEnd(Format::Table, _))
             && self.detail == Detail::Usual
             && self.only == PeerFilter::default();
@@ -138,37 +136,36 @@ impl<W: Write> Printer<W> {
     }
 
     /// Prints the rest.
-    pub(crate) fn finish(self, document: &Document, extras: &Extras) -> io::Result<()> {
-        let hides_gone = self.hidden_note(document, extras).is_some();
-        let mut some = (self.only != PeerFilter::default() || hides_gone)
-            .then(|| self.select(document, extras));
-        some.iter_mut()
-            .filter(|_| hides_gone)
-            .for_each(|(_, extras)| extras.absence.iter_mut().for_each(|it| it.gone.clear()));
-        let (document, extras) = some.as_ref().map_or((document, extras), |it| (&it.0, &it.1));
+    pub(crate) fn finish(self, document: &Document) -> io::Result<()> {
+        let hides_gone = self.hidden_note(document).is_some();
+        let some = (self.only != PeerFilter::default() || hides_gone).then(|| {
+            let mut some = self.select(document);
+            if hides_gone {
+                some.gone = Some(Vec::new());
+            }
+            some
+        });
+        let document = some.as_ref().unwrap_or(document);
         match self.how {
-            PrintMode::AtEnd(format, out) => render(
-                format,
-                document,
-                extras,
-                (self.detail, self.max_width),
-                &mut BufWriter::new(out),
-            ),
-            PrintMode::Lines(lines) => lines.finish_with(document, extras),
+            PrintMode::AtEnd(format, out) => {
+                render(format, document, (self.detail, self.max_width), &mut BufWriter::new(out))
+            }
+            PrintMode::Lines(lines) => lines.finish(document),
         }
     }
 
-    fn select(&self, document: &Document, extras: &Extras) -> (Document, Extras) {
-        let (mut document, mut extras) = (document.clone(), extras.clone());
-        self.only.apply(&mut document, &mut extras);
+    fn select(&self, document: &Document) -> Document {
+        let mut document = document.clone();
+        self.only.apply(&mut document);
         // These formats cannot mark a peer as gone, so they include gone peers only if `--status`
         // selects them.
         let is_flat =
             matches!(self.how, PrintMode::AtEnd(Format::Tsv | Format::Dot | Format::Graphml, _));
         if is_flat && !self.only.status.is_empty() {
-            document.peers.extend(extras.absence.iter().flat_map(|it| it.as_peers()).cloned());
+            let gone = document.gone.take().into_iter().flatten();
+            document.peers.extend(gone.map(|it| Row { tags: None, ..it }));
         }
-        (document, extras)
+        document
     }
 }
 
@@ -176,18 +173,17 @@ impl<W: Write> Printer<W> {
 fn render(
     format: Format,
     document: &Document,
-    extras: &Extras,
     layout: (Detail, Option<usize>),
     out: &mut impl Write,
 ) -> io::Result<()> {
     match format {
-        Format::Table => table::render(document, extras, layout, out),
-        Format::Tsv => tsv::render_with(document, extras, out),
-        Format::Json => json::render_with(document, extras, out),
-        Format::Jsonl => jsonl::render_with(document, extras, out),
-        Format::Dot => dot::render_with(document, extras, out),
-        Format::Graphml => graphml::render_with(document, extras, out),
-        Format::Svg => svg::render_with(document, extras, out),
+        Format::Table => table::render(document, layout, out),
+        Format::Tsv => tsv::render(document, out),
+        Format::Json => json::render(document, out),
+        Format::Jsonl => jsonl::render(document, out),
+        Format::Dot => dot::render(document, out),
+        Format::Graphml => graphml::render(document, out),
+        Format::Svg => svg::render(document, out),
     }?;
     out.flush()
 }

@@ -6,8 +6,11 @@ use std::{
     io::{self, Write},
 };
 
-use id_client::id_proto::services::{Health, Offer, ServiceName};
-use id_render::{Document, Extras, GonePeer, Peer, health_symbol, health_word, text};
+use id_client::{
+    PathKind,
+    id_proto::services::{Health, Offer},
+};
+use id_render::{Document, Row, health_symbol, health_word, text};
 
 use super::columns::Grid;
 
@@ -25,46 +28,41 @@ pub(crate) enum Detail {
     All,
 }
 
-/// A column, with its cell for a listed peer and for a gone one.
-struct Column<'a> {
+/// A column, with its cell for a peer.
+struct Column {
     title: &'static str,
     is_number: bool,
-    peer: Box<dyn Fn(&Peer) -> String + 'a>,
-    gone: Box<dyn Fn(&GonePeer) -> String + 'a>,
+    cell: fn(&Row) -> String,
 }
 
 /// Writes the table, sorted by name, with gone peers last. `max_width` is that of the terminal.
 pub(crate) fn render(
     document: &Document,
-    extras: &Extras,
     (detail, max_width): (Detail, Option<usize>),
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let mut peers = document.peers.clone();
-    peers.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
-    let mut gone: Vec<&GonePeer> = match (&extras.absence, detail) {
-        (None, _) => Vec::new(),
-        (Some(absence), Detail::Usual) => absence.gone.iter().collect(),
-        (Some(absence), Detail::All) => absence.all().collect(),
-    };
-    gone.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
+    let former = if detail == Detail::All { &document.former[..] } else { &[] };
+    let mut rows: Vec<_> = document.peers.iter().chain(document.gone()).chain(former).collect();
+    rows.sort_by_cached_key(|it| {
+        let name = it.name.as_deref().map(str::to_lowercase);
+        (it.is_gone(), name.is_none(), name, it.node_id.clone())
+    });
     // Only their ids tell live peers of one name apart.
     let mut names = BTreeSet::new();
     let shows_ids = detail == Detail::All
-        || !peers.iter().filter_map(|it| it.name.as_ref()).all(|name| names.insert(name));
-    let columns = |extras, detail, shows_commits| columns(extras, detail, shows_ids, shows_commits);
-    let mut table = grid(&peers, &gone, columns(extras, detail, true));
+        || !document.peers.iter().filter_map(|it| it.name.as_ref()).all(|name| names.insert(name));
+    let columns = |shows_commits| columns(detail, shows_ids, shows_commits);
+    let mut table = grid(&rows, columns(true));
     let is_wider = |table: &Grid, max| detail == Detail::Usual && table.width() > max;
     if is_wider(&table, max_width.map_or(WIDTH, |it| it.min(WIDTH))) {
-        table = grid(&peers, &gone, columns(extras, detail, false));
+        table = grid(&rows, columns(false));
     }
-    let versions = peers.iter().map(Peer::shown_version);
-    let mut versions = versions.chain(gone.iter().map(|it| it.shown_version())).map(release);
+    let mut versions = rows.iter().map(|it| release(it.shown_version()));
     let first = versions.next();
     if max_width.is_some_and(|max| is_wider(&table, max)) && versions.all(|it| Some(it) == first) {
-        let mut columns = columns(extras, detail, false);
+        let mut columns = columns(false);
         columns.retain(|it| it.title != "VERSION");
-        table = grid(&peers, &gone, columns);
+        table = grid(&rows, columns);
     }
     let text = match (detail, max_width) {
         (Detail::All, Some(max_width)) => table.stacked(max_width),
@@ -73,90 +71,50 @@ pub(crate) fn render(
     out.write_all(text.as_bytes())
 }
 
-fn grid(peers: &[Peer], gone: &[&GonePeer], mut columns: Vec<Column<'_>>) -> Grid {
+fn grid(rows: &[&Row], mut columns: Vec<Column>) -> Grid {
     let empty = text::string(None);
     columns.retain(|it| {
-        !OPTIONAL.contains(&it.title)
-            || peers.iter().any(|peer| (it.peer)(peer) != empty)
-            || gone.iter().any(|peer| (it.gone)(peer) != empty)
+        !OPTIONAL.contains(&it.title) || rows.iter().any(|row| (it.cell)(row) != empty)
     });
     let header: Vec<_> = columns.iter().map(|column| column.title).collect();
-    let peers = peers.iter().map(|peer| columns.iter().map(|it| (it.peer)(peer)).collect());
-    let gone = gone.iter().map(|peer| columns.iter().map(|it| (it.gone)(peer)).collect());
-    let mut grid = Grid::new(&header, peers.chain(gone));
+    let rows = rows.iter().map(|row| columns.iter().map(|it| (it.cell)(row)).collect());
+    let mut grid = Grid::new(&header, rows);
     grid.numbers = (0..columns.len()).filter(|at| columns[*at].is_number).collect();
     grid
 }
 
-fn column<'a>(
-    title: &'static str,
-    peer: impl Fn(&Peer) -> String + 'a,
-    gone: impl Fn(&GonePeer) -> String + 'a,
-) -> Column<'a> {
-    Column { title, is_number: false, peer: Box::new(peer), gone: Box::new(gone) }
-}
-
-fn columns(
-    extras: &Extras,
-    detail: Detail,
-    shows_ids: bool,
-    shows_commits: bool,
-) -> Vec<Column<'_>> {
-    let none = |_: &GonePeer| text::string(None);
-    let number =
-        |title, peer: fn(&Peer) -> String| Column { is_number: true, ..column(title, peer, none) };
-    let version = if shows_commits { text::string } else { release };
-    let cell = |text: Option<String>| text::string(text.as_deref());
-    let mut columns =
-        vec![column("NAME", |it| name(&it.name, &it.node_id), |it| name(&it.name, &it.node_id))];
+fn columns(detail: Detail, shows_ids: bool, shows_commits: bool) -> Vec<Column> {
+    let column = |title, cell: fn(&Row) -> String| Column { title, is_number: false, cell };
+    let number = |title, cell: fn(&Row) -> String| Column { title, is_number: true, cell };
+    let mut columns = vec![column("NAME", |it| name(&it.name, &it.node_id))];
     if shows_ids {
-        let short = |id: &str| text::short_id(id).to_owned();
-        columns.push(column("NODE", move |it| short(&it.node_id), move |it| short(&it.node_id)));
+        columns.push(column("NODE", |it| text::short_id(&it.node_id).to_owned()));
     }
     columns.extend([
-        column(
-            "ADDRESS",
-            move |it| cell(extras.address_of(it)),
-            move |it| cell(it.shown_address()),
-        ),
-        column("STATUS", |it| it.shown_status(extras).into_owned(), GonePeer::presence),
-        column("SEEN", |it| it.seen(extras), |it| it.seen(extras)),
-        column(
-            "VERSION",
-            move |it| version(it.shown_version()),
-            move |it| version(it.shown_version()),
-        ),
+        column("ADDRESS", |it| text::string(it.address().as_deref())),
+        column("STATUS", |it| it.shown_status().into_owned()),
+        column("SEEN", Row::seen),
+        if shows_commits {
+            column("VERSION", |it| text::string(it.shown_version()))
+        } else {
+            column("VERSION", |it| release(it.shown_version()))
+        },
     ]);
     if detail == Detail::All {
         columns.extend([
-            column("PATH", |it| text::string(it.path), none),
+            column("PATH", |it| text::string(it.path.map(PathKind::as_str))),
             number("RTT", |it| text::millis(it.rtt_ms)),
             number("DEPTH", |it| text::number(it.depth)),
-            column("VIA", |it| via(&it.via), none),
-            number("BLOBS", |it| text::number(it.blob_count)),
+            column("VIA", |it| via(&it.via)),
+            number("BLOBS", |it| text::number(it.shown_blob_count())),
         ]);
     }
-    let is_own = |it: &Peer| extras.own.as_ref() == Some(&it.node_id);
     columns.extend([
-        column(
-            "NOTE",
-            move |it| note(is_own(it), extras.is_hub(it)),
-            |it| note(false, it.is_hub()),
-        ),
-        column(
-            "SERVICES",
-            |it| services(&extras.services_of(it), |name| extras.is_unchecked(it, name)),
-            |it| services(&it.services(), |_| false),
-        ),
+        column("NOTE", |it| note(it.is_own, it.is_hub())),
+        column("SERVICES", services),
         match detail {
-            Detail::Usual => column(
-                "TAGS",
-                move |it| cell(extras.tags_summary(it)),
-                move |it| cell(it.tags_summary()),
-            ),
-            Detail::All => {
-                column("TAGS", move |it| cell(extras.tags_text(it)), move |it| cell(it.tags_text()))
-            }
+            Detail::Usual => column("TAGS", |it| text::string(it.tags_summary().as_deref())),
+            Detail::All => column("TAGS", |it| text::string(it.tags_text().as_deref())),
         },
     ]);
     columns
@@ -174,14 +132,15 @@ fn note(is_own: bool, is_hub: bool) -> String {
 
 /// Formats each service as a health symbol and its name. The table has no colours, so the health is
 /// also spelt out, unless it is up or unreachable, which the STATUS column already shows.
-fn services(offers: &[Offer], is_unchecked: impl Fn(&ServiceName) -> bool) -> String {
-    let mark = |Offer { name, health, .. }: &Offer| match health_word(*health, is_unchecked(name)) {
-        word if [Health::Up, Health::Unreachable].map(Health::as_str).contains(&word) => {
-            format!("{}{name}", health_symbol(*health))
-        }
-        word => format!("{}{name}:{word}", health_symbol(*health)),
-    };
-    let marks: Vec<_> = offers.iter().map(mark).collect();
+fn services(peer: &Row) -> String {
+    let mark =
+        |Offer { name, health, .. }: &Offer| match health_word(*health, peer.is_unchecked(name)) {
+            word if [Health::Up, Health::Unreachable].map(Health::as_str).contains(&word) => {
+                format!("{}{name}", health_symbol(*health))
+            }
+            word => format!("{}{name}:{word}", health_symbol(*health)),
+        };
+    let marks: Vec<_> = peer.services().iter().map(mark).collect();
     if marks.is_empty() { text::string(None) } else { marks.join(" ") }
 }
 
@@ -194,10 +153,6 @@ fn name(name: &Option<String>, node_id: &str) -> String {
 /// Returns a version without its `+commit`.
 fn release(version: Option<&str>) -> String {
     text::string(version.and_then(|version| version.split('+').next()))
-}
-
-fn sort_key(name: &Option<String>, id: &str) -> (bool, Option<String>, String) {
-    (name.is_none(), name.as_deref().map(str::to_lowercase), id.to_owned())
 }
 
 fn via(via: &[String]) -> String {
@@ -214,9 +169,8 @@ mod tests {
     use crate::output::samples;
 
     fn shown(document: &Document, detail: Detail) -> String {
-        let extras = samples::extras();
         let mut out = Vec::new();
-        render(document, &extras, (detail, None), &mut out).unwrap();
+        render(&samples::detailed(document.clone()), (detail, None), &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -231,12 +185,12 @@ mod tests {
 
     #[test]
     fn replaced_peer_is_shown_only_in_detail() {
-        let mut extras = samples::extras();
-        let absence = extras.absence.as_mut().unwrap();
-        absence.replaced.push(GonePeer { state: "replaced", ..absence.gone[0].clone() });
+        let mut document = samples::partial();
+        let replaced = id_client::PeerState::Replaced;
+        document.set_states(&[samples::stated(samples::announcement(9, None), replaced)]);
         let is_shown = |detail| {
             let mut out = Vec::new();
-            render(&samples::partial(), &extras, (detail, None), &mut out).unwrap();
+            render(&document, (detail, None), &mut out).unwrap();
             String::from_utf8(out).unwrap().contains("replaced")
         };
         assert_eq!([Detail::Usual, Detail::All].map(is_shown), [false, true]);
@@ -262,13 +216,12 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
 
     #[test]
     fn services_are_marks_and_their_tags_are_details() {
-        let mut extras = samples::extras();
+        let mut document = samples::detailed(samples::partial());
         let tags = [("svc.web", "up"), ("svc.web.port", "80"), ("id.hub", ""), ("role", "db")];
-        let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        extras.absence.as_mut().unwrap().gone[0].tags = tags.into();
+        document.gone.as_mut().unwrap()[0].tags = Some(Some(samples::tags(&tags)));
         let last_line = |detail| {
             let mut out = Vec::new();
-            render(&samples::partial(), &extras, (detail, None), &mut out).unwrap();
+            render(&document, (detail, None), &mut out).unwrap();
             String::from_utf8(out).unwrap().lines().last().unwrap().to_owned()
         };
         let usual = last_line(Detail::Usual);
@@ -290,7 +243,7 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
 
     #[test]
     fn terminal_gets_further_lines_instead_of_broken_words() {
-        let mut extras = samples::extras();
+        let mut document = samples::detailed(samples::partial());
         let mut tags = vec![("rack".to_owned(), "basement-left".to_owned())];
         for name in ["postgres", "redis", "ssh", "web"] {
             tags.extend([
@@ -298,10 +251,10 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
                 (format!("svc.{name}.port"), "1".into()),
             ]);
         }
-        extras.absence.as_mut().unwrap().gone[0].tags = tags.into_iter().collect();
-        let (mut document, mut out) = (samples::partial(), Vec::new());
+        document.gone.as_mut().unwrap()[0].tags = Some(Some(tags.into_iter().collect()));
+        let mut out = Vec::new();
         document.peers.truncate(2);
-        render(&document, &extras, (Detail::Usual, Some(80)), &mut out).unwrap();
+        render(&document, (Detail::Usual, Some(80)), &mut out).unwrap();
         snapbox::assert_data_eq!(
             String::from_utf8(out).unwrap(),
             snapbox::str![[r#"
@@ -340,10 +293,9 @@ cellar�     fd1724385a  192.0.2.9  lost             1h00m  0.1.0    -         
         for addrs in document.peers.iter_mut().filter_map(|peer| peer.addrs.as_mut()) {
             addrs.insert(0, "172.17.0.1:4433".to_owned());
         }
-        let mut extras = Extras::default();
-        extras.choose_ips(&document, &Default::default());
+        document.choose_ips(&Default::default());
         for (peer, plain) in document.peers.iter().zip(&samples::partial().peers) {
-            assert_eq!(extras.address_of(peer), Extras::default().address_of(plain));
+            assert_eq!(peer.address(), plain.address());
         }
     }
 

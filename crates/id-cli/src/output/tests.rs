@@ -1,20 +1,14 @@
 //! Every format and source selects the same peers.
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use id_client::{
-    Graph, Limits,
+    Graph, Limits, PeerStatus,
     id_proto::{
         Extensions, PeerEntry, PeerState, SignedAnnouncement, Source, Tags, iroh_base::SecretKey,
     },
 };
-use id_render::{
-    Absence, Status,
-    model::{Heard, SourceKind},
-};
+use id_render::model::SourceKind;
 use proptest::{
     collection::vec,
     prelude::*,
@@ -54,11 +48,11 @@ fn announcement(seed: u8, tags: &str) -> SignedAnnouncement {
 }
 
 /// Returns what a source collects. A crawl cannot dial every second peer.
-fn collect(table: &[(SignedAnnouncement, PeerState)], source: SourceKind) -> (Document, Extras) {
-    let (mut absence, mut entries) = (Absence::default(), Vec::new());
+fn collect(table: &[(SignedAnnouncement, PeerState)], source: SourceKind) -> Document {
+    let (mut stated, mut entries) = (Vec::new(), Vec::new());
     for (announcement, state) in table.iter().cloned() {
         if state != PeerState::Here {
-            absence.add(&announcement, state, Duration::ZERO, UNIX_EPOCH);
+            stated.push(samples::stated(announcement.clone(), state));
         }
         if state.is_present() {
             entries.push(PeerEntry {
@@ -69,22 +63,21 @@ fn collect(table: &[(SignedAnnouncement, PeerState)], source: SourceKind) -> (Do
             });
         }
     }
-    let mut extras = Extras::of_announcements(entries.iter().map(|it| &it.announcement));
-    let heard =
-        Heard { entries, stopped_by: None, duration: Duration::ZERO, limits: &Limits::default() };
-    let mut document = Document::of_gossip(samples::empty().header, &heard);
-    extras.absence = Some(absence.beside(&document));
+    let header = samples::empty().header;
+    let mut document =
+        Document::of_gossip(header, &entries, None, &Limits::default(), Duration::ZERO);
+    document.set_states(&stated);
     if source == SourceKind::Rpc {
         for (n, peer) in (0..).zip(&mut document.peers) {
             peer.status =
-                if n % 2 == 0 && peer.is_up(&extras) { Status::Answered } else { Status::Failed };
+                if n % 2 == 0 && peer.is_up() { PeerStatus::Answered } else { PeerStatus::Failed };
             peer.depth = Some(n);
         }
         document.crawl.source = source;
         document.graph =
             Some(Graph::with_ages(document.peers.len(), (0..8).map(|n| ((n, n + 1), n))));
     }
-    (document, extras)
+    document
 }
 
 proptest! {
@@ -100,12 +93,12 @@ proptest! {
         let table: Vec<_> = (1..).zip(&peers).map(|(n, it)| (announcement(n, TAGS[it.1]), it.0.0)).collect();
         let only = PeerFilter { status, tags: tags.iter().map(|it| it.0.parse().unwrap()).collect() };
         for source in [SourceKind::Rpc, SourceKind::Gossip] {
-            let (mut document, extras) = collect(&table, source);
+            let mut document = collect(&table, source);
             document.header.network.private = is_private;
             let n_gone = peers.iter().filter(|it| !it.0.0.is_present()).count();
             let counts_gone = !is_private && n_gone > 3 && only == PeerFilter::default();
             for format in Format::value_variants() {
-                let text = printed(*format, &only, &document, &extras);
+                let text = printed(*format, &only, &document);
                 let marks_gone = match format {
                     Format::Tsv | Format::Dot | Format::Graphml => false,
                     Format::Table => !counts_gone,
@@ -118,21 +111,21 @@ proptest! {
                     prop_assert_eq!(text.contains(&format!("host-{n}")), is_wanted, "{}: {}", n, text);
                 }
             }
-            assert_edges_are_kept(&only, &document, extras);
+            assert_edges_are_kept(&only, &document);
         }
     }
 }
 
-fn printed(format: Format, only: &PeerFilter, document: &Document, extras: &Extras) -> String {
+fn printed(format: Format, only: &PeerFilter, document: &Document) -> String {
     let mut out = Vec::new();
     let printer = Printer::start(&mut out, format, only.clone(), Detail::Usual, &document.header);
-    printer.unwrap().finish(document, extras).unwrap();
+    printer.unwrap().finish(document).unwrap();
     String::from_utf8(out).unwrap()
 }
 
-fn assert_edges_are_kept(only: &PeerFilter, all: &Document, mut extras: Extras) {
+fn assert_edges_are_kept(only: &PeerFilter, all: &Document) {
     let mut some = all.clone();
-    only.apply(&mut some, &mut extras);
+    only.apply(&mut some);
     let ids: BTreeSet<_> = some.peers.iter().map(|peer| peer.node_id.as_str()).collect();
     let expected = all.aged_edges().filter(|(from, to, _)| ids.contains(from) && ids.contains(to));
     assert_eq!(some.aged_edges().collect::<Vec<_>>(), expected.collect::<Vec<_>>());
@@ -142,9 +135,9 @@ fn assert_edges_are_kept(only: &PeerFilter, all: &Document, mut extras: Extras) 
 fn outcomes_of_queries_select_no_gone_peer() {
     let counts = |word| {
         let status = vec![Only::from_str(word, false).unwrap()];
-        let (mut document, mut extras) = (samples::partial(), samples::extras());
-        PeerFilter { status, tags: Vec::new() }.apply(&mut document, &mut extras);
-        (document.peers.len(), extras.absence.unwrap().gone.len())
+        let mut document = samples::detailed(samples::partial());
+        PeerFilter { status, tags: Vec::new() }.apply(&mut document);
+        (document.peers.len(), document.gone().len())
     };
     assert_eq!(["answered", "failed", "not asked"].map(counts), [(2, 0), (1, 0), (1, 0)]);
 }

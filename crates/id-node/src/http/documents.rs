@@ -22,16 +22,16 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
 };
 use data_encoding::BASE64;
-use id_client::Graph;
+use id_client::{Graph, PeerStatus};
 use id_discovery::daemon::{
     PROBE_TIMEOUT,
     membership::{Entry, View},
     stated,
 };
-use id_proto::{TagError, TagFilter, iroh_base::PublicKey};
+use id_proto::{Peer, TagError, TagFilter, iroh_base::PublicKey};
 use id_render::{
-    Absence, Document, Extras, Header, Peer, Status, Tool,
-    model::{Crawl, LimitsInfo, SourceKind, millis, thousandths},
+    Document, Header, Row, Tool,
+    model::{Crawl, LimitsInfo, SourceKind, millis},
 };
 use sha2::{Digest, Sha256};
 use tokio::task::spawn_blocking;
@@ -65,13 +65,9 @@ pub(super) async fn json(
         Err(why) => return (StatusCode::BAD_REQUEST, format!("{why}\n")).into_response(),
     };
     respond(&node, "application/json", move |node| {
-        let (mut document, mut extras) = listing(node);
-        document.retain(
-            &mut extras,
-            |peer, extras| extras.matches(peer, &filters),
-            |gone| gone.matches(&filters),
-        );
-        written(|out| id_render::json::render_with(&document, &extras, out))
+        let mut document = listing(node);
+        document.retain(|peer| peer.matches(&filters));
+        written(|out| id_render::json::render(&document, out))
     })
     .await
 }
@@ -85,8 +81,8 @@ fn tag_filters(query: &str) -> Result<Vec<TagFilter>, TagError> {
 /// Serves the graph of introductions as SVG.
 pub(super) async fn svg(State(node): State<Arc<ServerState>>) -> Response {
     let mut response = respond(&node, "image/svg+xml", |node| {
-        let (document, extras) = svg_document(node);
-        written(|out| id_render::svg::render_with(&document, &extras, out))
+        let document = svg_document(node);
+        written(|out| id_render::svg::render(&document, out))
     })
     .await;
     response.headers_mut().insert(CONTENT_SECURITY_POLICY, SVG_POLICY.clone());
@@ -95,12 +91,12 @@ pub(super) async fn svg(State(node): State<Arc<ServerState>>) -> Response {
 
 /// Returns the document to draw. The SVG colours peers by status, so every peer that is up gets
 /// `Answered`, even if this node could not dial it.
-fn svg_document(node: &ServerState) -> (Document, Extras) {
-    let (mut document, extras) = listing(node);
+fn svg_document(node: &ServerState) -> Document {
+    let mut document = listing(node);
     document.graph = Some(graph(&document.peers));
-    let up = document.peers.iter_mut().filter(|peer| peer.is_up(&extras));
-    up.for_each(|peer| peer.status = Status::Answered);
-    (document, extras)
+    let up = document.peers.iter_mut().filter(|peer| peer.is_up());
+    up.for_each(|peer| peer.status = PeerStatus::Answered);
+    document
 }
 
 /// Runs `render` on a blocking thread, so that it delays no other request, and responds with the
@@ -155,44 +151,49 @@ pub(super) fn written(render: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Ve
     out
 }
 
-const TOOL: Tool = Tool { name: env!("CARGO_PKG_NAME"), version: crate::VERSION };
+const TOOL: Tool = Tool::new(env!("CARGO_PKG_NAME"), crate::VERSION);
 
 /// Returns the node's current view as a document, with its tags and gone peers.
-pub(in crate::http) fn listing(node: &ServerState) -> (Document, Extras) {
+pub(in crate::http) fn listing(node: &ServerState) -> Document {
     let view = node.responder().view.borrow().clone();
     listing_of(node, &view)
 }
 
 /// Returns `view` as a document, with its tags and gone peers.
-pub(in crate::http) fn listing_of(node: &ServerState, view: &View) -> (Document, Extras) {
+pub(in crate::http) fn listing_of(node: &ServerState, view: &View) -> Document {
     let responder = node.responder();
     let now = responder.clock.now().mono;
     let header = Header::new(TOOL, &responder.network, SystemTime::now());
     let (tree, routes) = (Introductions::of(view), responder.peer_routes());
-    let peer = |entry: &Arc<Entry>| {
-        let route = routes.get(&entry.node_id());
-        peer(entry, &tree, now).routed(route.copied())
+    let row = |entry: &Arc<Entry>| {
+        let mut row = row(entry, &tree, now);
+        row.set_route(routes.get(&entry.node_id()).copied());
+        row
     };
-    let mut peers: Vec<Peer> = view.entries.iter().map(peer).collect();
+    let mut peers: Vec<Row> = view.entries.iter().map(row).collect();
     let own = own(view);
     let at = peers.partition_point(|peer| peer.node_id < own.node_id);
     peers.insert(at, own);
     let mut document = Document::new(header, crawl(node, now), peers, None);
-
-    let announcements = view.entries.iter().map(|entry| &entry.announcement);
-    let mut extras = Extras::of_announcements(announcements.chain([&view.own]));
-    extras.reach = Some(document.reach_of_node(false));
-    extras.absence = Some(Absence::of(stated(view, now), SystemTime::now()));
-    extras.own = Some(view.own.node_id.to_string());
-    extras.choose_ips(&document, &responder.routes.direct());
+    // A node is isolated only if its standing says so, whatever its dials have found.
+    document.summary.isolated = Some(false);
+    document.set_states(&stated_peers(view, now));
+    document.mark_own(&view.own.node_id);
+    document.choose_ips(&responder.routes.direct());
     if let Some(roster) = responder.roster() {
         let now = responder.clock.now().unix.as_secs();
-        extras.mark_unlisted(&document, |id| roster.member(id, now).is_some());
+        document.mark_unlisted(|id| roster.member(id, now).is_some());
     }
     if let Some(doubt) = responder.doubt(view) {
-        extras.distrust(&mut document, doubt.state.as_str());
+        document.distrust(doubt.state);
     }
-    (document, extras)
+    document
+}
+
+/// Returns the suspected and gone peers of `view`.
+pub(in crate::http) fn stated_peers(view: &View, now: Duration) -> Vec<Peer> {
+    let wall = SystemTime::now();
+    stated(view, now).map(|it| Peer::stated(it, wall)).collect()
 }
 
 fn crawl(node: &ServerState, now: Duration) -> Crawl {
@@ -211,30 +212,30 @@ fn crawl(node: &ServerState, now: Duration) -> Crawl {
     }
 }
 
-fn own(view: &View) -> Peer {
-    Peer {
+fn own(view: &View) -> Row {
+    Row {
         age_secs: Some(0.0),
-        status: Status::Answered,
+        status: PeerStatus::Answered,
         depth: Some(0),
-        ..Peer::announced(&view.own)
+        ..Row::of(&Peer::new(view.own.clone()))
     }
 }
 
-fn peer(entry: &Entry, tree: &Introductions<'_>, now: Duration) -> Peer {
-    let secs = |duration: Duration| thousandths(duration.as_secs_f64());
+fn row(entry: &Entry, tree: &Introductions<'_>, now: Duration) -> Row {
+    let verified_age = entry.verified.map(|at| now.saturating_sub(at));
+    let peer =
+        Peer::new(entry.announcement.clone()).with_ages(Some(entry.heard.age(now)), verified_age);
     let (status, error) = match entry.last_dial() {
-        None => (Status::NotAsked, None),
-        Some(Ok(())) => (Status::Answered, None),
-        Some(Err(kind)) => (Status::Failed, Some(kind.as_str())),
+        None => (PeerStatus::NotAsked, None),
+        Some(Ok(())) => (PeerStatus::Answered, None),
+        Some(Err(kind)) => (PeerStatus::Failed, Some(kind.as_str().into())),
     };
-    Peer {
-        age_secs: Some(secs(entry.heard.age(now))),
+    Row {
         status,
         error,
-        answered_dial_age_secs: entry.verified.map(|at| secs(now.saturating_sub(at))),
         depth: Some(tree.depth(entry)),
         via: vec![tree.by(entry).to_string()],
-        ..Peer::announced(&entry.announcement)
+        ..Row::of(&peer)
     }
 }
 
@@ -277,11 +278,11 @@ impl<'a> Introductions<'a> {
 }
 
 /// Returns an edge to each peer from its introducer, or from this node if the introducer is gone.
-fn graph(peers: &[Peer]) -> Graph {
+fn graph(peers: &[Row]) -> Graph {
     let positions: BTreeMap<&str, u32> =
         peers.iter().map(|peer| peer.node_id.as_str()).zip(0..).collect();
     let own = peers.iter().position(|peer| peer.depth == Some(0)).unwrap_or_default() as u32;
-    let from = |peer: &Peer| {
+    let from = |peer: &Row| {
         let by = peer.via.first().and_then(|by| positions.get(by.as_str()).copied());
         by.filter(|_| peer.depth != Some(1)).unwrap_or(own)
     };

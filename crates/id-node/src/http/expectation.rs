@@ -4,10 +4,7 @@ use std::collections::HashSet;
 
 use id_discovery::daemon::{Roster, membership::View};
 use id_proto::{PeerState, iroh_base::PublicKey};
-use id_render::{Absence, GonePeer};
-
-/// The state of a member without any known announcement, as the metrics name it.
-pub(super) const ABSENT: &str = "absent";
+use id_render::Row;
 
 /// The machines that a network expects to be up.
 #[derive(Debug, Clone, Copy)]
@@ -29,12 +26,17 @@ impl<'a> Expectation<'a> {
         }
     }
 
-    /// Adds the members that the node does not list as gone, although they are not present. It has
+    /// Returns the members that are neither present nor among the `gone` peers. The node has
     /// forgotten them, never met them, or seen them leave longer ago than it lists peers.
-    pub(super) fn add_absent(self, view: &View, absence: &mut Absence) {
-        let Self::Roster(roster, now) = self else { return };
+    pub(super) fn absent<'b>(
+        self,
+        view: &View,
+        gone: impl IntoIterator<Item = &'b Row>,
+    ) -> Vec<Row> {
+        let Self::Roster(roster, now) = self else { return Vec::new() };
         let listed: HashSet<PublicKey> =
-            absence.all().filter_map(|it| it.node_id.parse().ok()).collect();
+            gone.into_iter().filter_map(|it| it.node_id.parse().ok()).collect();
+        let mut absent = Vec::new();
         let is_listed = |id: &PublicKey| {
             *id == view.own.node_id || view.entry(id).is_some() || listed.contains(id)
         };
@@ -46,21 +48,22 @@ impl<'a> Expectation<'a> {
             // Services are listed only for as long as their host is.
             let tags = view.last_announcement(id).into_iter().flat_map(|it| it.tags());
             let tags = tags.filter(|(key, _)| !key.starts_with("svc.") && !key.starts_with("id."));
-            absence.gone.push(GonePeer {
+            let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            absent.push(Row {
                 node_id: id.to_string(),
                 name: member.name.clone(),
-                state: if has_left { PeerState::Left.as_str() } else { ABSENT },
-                since: String::new(),
-                gone_secs: f64::INFINITY,
-                addrs: Vec::new(),
-                agent: "-".to_owned(),
-                tags: tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+                state: Some(has_left.then_some(PeerState::Left)),
+                gone_secs: Some(f64::INFINITY),
+                agent: Some("-".to_owned()),
+                tags: Some(Some(tags)),
+                ..Row::default()
             });
         }
+        absent
     }
 
     /// Returns whether `peer` belongs to the network until an operator removes it.
-    pub(super) fn is_permanent(self, peer: &GonePeer) -> bool {
+    pub(super) fn is_permanent(self, peer: &Row) -> bool {
         match self {
             Self::Public => false,
             Self::Secret => peer.is_missing(),
@@ -72,7 +75,7 @@ impl<'a> Expectation<'a> {
     }
 
     /// Returns whether the absence of `peer` is a fault.
-    pub(super) fn is_fault(self, peer: &GonePeer) -> bool {
+    pub(super) fn is_fault(self, peer: &Row) -> bool {
         let has_vanished = !matches!(self, Self::Public) && peer.is_missing();
         (has_vanished || self.is_permanent(peer)) && !peer.is_intermittent()
     }

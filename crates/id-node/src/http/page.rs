@@ -20,8 +20,8 @@ mod services;
 mod tests;
 
 use id_discovery::Standing;
-use id_proto::{DEFAULT_TOPIC, services::Principal};
-use id_render::{Document, Extras, sanitize};
+use id_proto::{DEFAULT_TOPIC, PeerState, services::Principal};
+use id_render::{Document, sanitize};
 use maud::{DOCTYPE, Html, html};
 
 use self::{
@@ -64,8 +64,6 @@ const HTMX_CONFIG: &str =
 struct Context<'a> {
     /// The peers.
     document: &'a Document,
-    /// Their tags.
-    extras: &'a Extras,
     services: &'a Services<'a>,
     /// The roster, if the network has one.
     members: Option<&'a Members>,
@@ -165,9 +163,9 @@ fn peers(cx: &Context<'_>) -> Html {
                 (View::Services, _) => (cx.services.render(cx)),
                 (View::Members, Some(members)) => (members.render(cx)),
                 _ => {
-                    @if found.is_gone_first { (rows::gone(cx, &found, columns)) }
+                    @if found.is_gone_first { (rows::gone(&found, columns)) }
                     (rows::present(cx, &found, columns))
-                    @if !found.is_gone_first { (rows::gone(cx, &found, columns)) }
+                    @if !found.is_gone_first { (rows::gone(&found, columns)) }
                     (hint(cx, &found))
                     (rows::pages(&found))
                 }
@@ -205,7 +203,7 @@ fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Html {
 }
 
 fn title(cx: &Context<'_>) -> Html {
-    let counts = cx.document.presence_counts(cx.extras);
+    let counts = cx.document.presence_counts();
     html! { title { @if Trouble::of(cx).is_fault() { "✕ " } (counts) " · " (own_name(cx)) } }
 }
 
@@ -248,9 +246,10 @@ fn footer(cx: &Context<'_>) -> Html {
 
 /// Renders the counts. Screen readers announce each change, so it contains no fast-changing values.
 fn summary(cx: &Context<'_>, found: &Matches<'_>) -> Html {
-    let counts = cx.document.presence_counts(cx.extras);
+    let counts = cx.document.presence_counts();
     let n_all = cx.document.peers.len() + counts.gone;
-    let n_revoked = cx.extras.absence.as_ref().map_or(0, |it| it.revoked.len());
+    let n_revoked =
+        cx.document.former.iter().filter(|it| it.state() == Some(PeerState::Revoked)).count();
     html! {
         p #summary {
             (counts)

@@ -1,21 +1,22 @@
 //! The list of gone peers below the picture. They have no edges, and so no place in it.
 
+use std::cmp::Ordering;
+
 use super::{MAX_LABELLED, label};
 use crate::{
-    gone::GonePeer,
-    text,
+    Row, text,
     xml::{Append, escape},
 };
 
 const LINE_HEIGHT: f64 = 18.0;
 
 /// Returns the elements of a list that begins at `top`, and its height.
-pub(super) fn draw(gone: &[GonePeer], top: f64) -> (String, f64) {
+pub(super) fn draw(gone: &[Row], top: f64) -> (String, f64) {
     let mut latest: Vec<_> = gone.iter().collect();
-    latest.sort_by(|a, b| a.gone_secs.total_cmp(&b.gone_secs));
+    latest.sort_by(|a, b| a.gone_secs.partial_cmp(&b.gone_secs).unwrap_or(Ordering::Equal));
     let lines = latest.iter().take(MAX_LABELLED).map(|peer| {
         let name = label(peer.name.as_deref(), &peer.node_id);
-        let line = format!("{name} · {} {} ago", peer.presence(), text::age(Some(peer.gone_secs)));
+        let line = format!("{name} · {} {} ago", peer.presence(), text::age(peer.gone_secs));
         format!("{}<title>{}</title>", escape(&line), escape(&peer.node_id))
     });
     let rest =

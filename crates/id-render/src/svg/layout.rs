@@ -12,7 +12,7 @@ use std::{
 use id_client::Graph;
 
 use super::MAX_LABELLED;
-use crate::model::{Document, Peer};
+use crate::{Document, Row};
 
 /// Distance between rings. Origin: by eye; keeps edges distinguishable.
 const RING_STEP: f64 = 64.0;
@@ -140,7 +140,7 @@ impl Layout {
         ring: usize,
         n_rings: usize,
         members: &[usize],
-        peers: &[Peer],
+        peers: &[Row],
         sectors: &Sectors,
     ) {
         if ring == 0 {
@@ -199,14 +199,14 @@ impl Layout {
 }
 
 /// Returns a peer's ring. If the observer is in the centre, the peers start at ring 1.
-fn ring_of(peer: &Peer, centre: Centre) -> usize {
+fn ring_of(peer: &Row, centre: Centre) -> usize {
     let hops = peer.depth.map_or(0, |depth| depth as usize);
     let ring = if centre == Centre::Start { hops } else { hops + 1 };
     ring.min(MAX_RINGS)
 }
 
 /// Returns a peer's preferred position as a fraction of the circle, derived from its id.
-fn fraction(peer: &Peer) -> f64 {
+fn fraction(peer: &Row) -> f64 {
     let digits = peer.node_id.get(..8).and_then(|digits| u32::from_str_radix(digits, 16).ok());
     f64::from(digits.unwrap_or(0)) / (f64::from(u32::MAX) + 1.0)
 }

@@ -12,13 +12,12 @@ use std::{
     io::{self, Write},
 };
 
-use id_client::Graph;
+use id_client::{Graph, PeerStatus};
 use layout::{Centre, Layout, Polar, Spot};
 
 use crate::{
-    extras::Extras,
-    gone::GonePeer,
-    model::{Document, Peer, SourceKind, Status},
+    Document, Row,
+    model::SourceKind,
     text,
     xml::{Append, escape},
 };
@@ -69,17 +68,11 @@ pub fn style() -> String {
     format!("\n{STYLE}\n  ")
 }
 
-/// Writes `document` as SVG.
+/// Writes `document` as SVG, and lists its gone peers below the picture.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
-    render_with(document, &Extras::default(), out)
-}
-
-/// Writes `document` as SVG, and lists the gone peers of `extras` below the picture.
-pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
-    let gone = extras.absence.as_ref().map_or(&[][..], |absence| &absence.gone);
     let links = Links::of(document);
     let layout = Layout::of(document, &links.all);
-    out.write_all(Picture::new(document, &layout, &links).drawn(gone).as_bytes())
+    out.write_all(Picture::new(document, &layout, &links).drawn().as_bytes())
 }
 
 /// The edges to draw.
@@ -105,7 +98,7 @@ impl Links {
 }
 
 /// Returns the first node that listed `peer`, preferring one that is a hop nearer to the start.
-fn found_by(peer: &Peer, peers: &[Peer], positions: &BTreeMap<&str, usize>) -> Option<usize> {
+fn found_by(peer: &Row, peers: &[Row], positions: &BTreeMap<&str, usize>) -> Option<usize> {
     if peer.depth == Some(0) {
         return None;
     }
@@ -134,8 +127,8 @@ impl<'a> Picture<'a> {
         Self { document, layout, links, width, height, n_hidden, text: String::new() }
     }
 
-    fn drawn(mut self, gone: &[GonePeer]) -> String {
-        let (list, list_height) = gone::draw(gone, self.height);
+    fn drawn(mut self) -> String {
+        let (list, list_height) = gone::draw(self.document.gone(), self.height);
         let (width, height) = (self.width, self.height + list_height);
         let style = style();
         let title = escape(&format!("Peers of {}", self.document.header.network.topic));
@@ -260,7 +253,7 @@ impl<'a> Picture<'a> {
 
     fn spot(&mut self, spot: &Spot) {
         let (x, y) = self.place(spot.at);
-        let peers: Vec<&Peer> = spot.peers.iter().map(|peer| &self.document.peers[*peer]).collect();
+        let peers: Vec<&Row> = spot.peers.iter().map(|peer| &self.document.peers[*peer]).collect();
         let (size, class) = (spot.size(), majority_status(&peers).as_str());
         if peers.iter().any(|peer| peer.depth == Some(0)) {
             let around = size + 3.5;
@@ -331,7 +324,7 @@ impl<'a> Picture<'a> {
         };
         let when = &self.document.header.generated_at;
         let early = match self.document.crawl.stopped_by {
-            Some(reason) => format!(" · stopped early: {reason}"),
+            Some(reason) => format!(" · stopped early: {}", reason.as_str()),
             None => String::new(),
         };
         self.text.append(format_args!(
@@ -429,13 +422,13 @@ fn anchor(angle: f64) -> &'static str {
 }
 
 /// Returns the most common status; ties go to the worse one.
-fn majority_status(peers: &[&Peer]) -> Status {
+fn majority_status(peers: &[&Row]) -> PeerStatus {
     let count = |status| peers.iter().filter(|peer| peer.status == status).count();
-    let statuses = [Status::NotAsked, Status::Answered, Status::Failed];
+    let statuses = [PeerStatus::NotAsked, PeerStatus::Answered, PeerStatus::Failed];
     statuses.into_iter().max_by_key(|status| count(*status)).expect("there are three")
 }
 
-/// Returns the label of [`Status::Answered`]. With gossip, peers are up without being queried.
+/// Returns the label of [`PeerStatus::Answered`]. With gossip, peers are up without being queried.
 fn answered(source: SourceKind) -> &'static str {
     match source {
         SourceKind::Rpc => "answered",
@@ -453,26 +446,26 @@ fn label(name: Option<&str>, node_id: &str) -> String {
     }
 }
 
-fn about(peer: &Peer, answered: &str) -> String {
+fn about(peer: &Row, answered: &str) -> String {
     let name = peer.name.iter().map(|name| format!("{name} · "));
     let name: String = name.collect();
-    let status = match (peer.status, peer.error) {
-        (Status::NotAsked, _) => "not asked".to_owned(),
-        (Status::Failed, Some(error)) => format!("failed: {error}"),
-        (Status::Failed, None) => "failed".to_owned(),
-        (Status::Answered, _) => answered.to_owned(),
+    let status = match (peer.status, &peer.error) {
+        (PeerStatus::NotAsked, _) => "not asked".to_owned(),
+        (PeerStatus::Failed, Some(error)) => format!("failed: {error}"),
+        (PeerStatus::Failed, None) => "failed".to_owned(),
+        (PeerStatus::Answered, _) => answered.to_owned(),
     };
     format!("{name}{} · {status}", peer.node_id)
 }
 
-fn about_many(peers: &[&Peer], answered: &str) -> String {
+fn about_many(peers: &[&Row], answered: &str) -> String {
     let count = |status| peers.iter().filter(|peer| peer.status == status).count();
     format!(
         "{} peers: {} {answered}, {} failed, {} not asked",
         peers.len(),
-        count(Status::Answered),
-        count(Status::Failed),
-        count(Status::NotAsked)
+        count(PeerStatus::Answered),
+        count(PeerStatus::Failed),
+        count(PeerStatus::NotAsked)
     )
 }
 

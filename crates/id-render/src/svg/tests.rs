@@ -113,10 +113,10 @@ fn many(n: usize) -> Document {
         [a, b] => (b.clone(), a.clone()),
         _ => panic!("two peers"),
     };
-    let others = (2..n + 2).map(|i| Peer { node_id: samples::id(i), ..other.clone() });
-    let mut peers: Vec<Peer> = others.chain([start]).collect();
+    let others = (2..n + 2).map(|i| Row { node_id: samples::id(i), ..other.clone() });
+    let mut peers: Vec<Row> = others.chain([start]).collect();
     peers.sort_by(|a, b| a.node_id.cmp(&b.node_id));
-    Document::sample(sample, peers, Graph::default())
+    Document::new(sample.header, sample.crawl, peers, Some(Graph::default()))
 }
 
 #[test]
@@ -175,18 +175,18 @@ fn every_sample_is_well_formed_and_harmless() {
 prop_compose! {
     fn peers()(
         peers in vec((".{0,30}", 0u8..3, proptest::option::of(0u32..40), vec(0usize..50, 0..4)), 0..40)
-    ) -> Vec<Peer> {
+    ) -> Vec<Row> {
         let template = samples::complete().peers.remove(0);
-        let peers = peers.into_iter().enumerate().map(|(i, (name, status, depth, via))| Peer {
+        let peers = peers.into_iter().enumerate().map(|(i, (name, status, depth, via))| Row {
             node_id: samples::id(i),
             name: Some(name.clone()),
             agent: Some(name.clone()),
-            status: [Status::Answered, Status::Failed, Status::NotAsked][usize::from(status)],
+            status: [PeerStatus::Answered, PeerStatus::Failed, PeerStatus::NotAsked][usize::from(status)],
             depth,
             via: via.into_iter().map(samples::id).collect(),
             ..template.clone()
         });
-        let mut peers: Vec<Peer> = peers.collect();
+        let mut peers: Vec<Row> = peers.collect();
         peers.sort_by(|a, b| a.node_id.cmp(&b.node_id));
         peers
     }
@@ -203,7 +203,8 @@ proptest! {
     ) {
         let (n_peers, graph) = (peers.len(), Graph::new(peers.len(), edges));
         let n_edges = graph.edges().len();
-        let mut document = Document::sample(samples::complete(), peers, graph);
+        let Document { header, crawl, .. } = samples::complete();
+        let mut document = Document::new(header, crawl, peers, Some(graph));
         document.header.network.topic = topic;
         let svg = shown(&document);
         assert_harmless(&svg);

@@ -19,7 +19,7 @@ use crate::{
     settings::{Handover, PeersSettings, Receiver},
     stderr,
 };
-use id_render::{Handed, HandedOver};
+use id_render::Handed;
 
 /// Imports the peers in `outcome`, and records the result there. A failure is recorded too, because
 /// the peers are printed either way.
@@ -52,7 +52,7 @@ pub(super) async fn perform(
         stderr::note(&summary(&handed, &handover.whose));
     }
     let none = ended.is_err() && handed.handed == 0;
-    outcome.document.discover = if none { HandedOver::Nothing } else { HandedOver::Done(handed) };
+    outcome.document.discover = Some((!none).then_some(handed));
     outcome.not_handed = ended.err();
 }
 

@@ -8,12 +8,12 @@ use std::{
 
 use futures::{StreamExt, stream};
 use id_client::{
-    AddressPolicy, FailKind, Session, StopReason,
-    id_proto::iroh_base::{EndpointAddr, PublicKey},
+    AddressPolicy, DialOutcome, FailKind, PeerStatus, Session, StopReason,
+    id_proto::iroh_base::{EndpointAddr, PublicKey, TransportAddr},
     iroh::Endpoint,
 };
 use id_node::probe::{PROBE_TIMEOUT, may_probe, responds_at};
-use id_render::{Document, Extras, Peer, Status};
+use id_render::{Document, Row};
 use tokio::time::{sleep, timeout};
 
 use super::Search;
@@ -33,8 +33,7 @@ impl Search<'_> {
     /// behind a firewall that admits only the connection of the `local` node.
     pub(super) async fn probe(
         &mut self,
-        document: &Document,
-        extras: &mut Extras,
+        document: &mut Document,
         (seeds, paths): (&[EndpointAddr], &BTreeMap<PublicKey, SocketAddr>),
         local: Option<&Session>,
         time: Duration,
@@ -44,21 +43,26 @@ impl Search<'_> {
         if settings.is_local {
             policy = seeds.iter().take(1).fold(policy, AddressPolicy::open);
         }
-        let untested = extras.take_direct_ips();
-        let is_selected = |peer: &&Peer| settings.output.only.is_of(peer, extras);
-        let peers: Vec<_> = document.peers.iter().filter(is_selected).collect();
-        let probes = stream::iter(peers.iter().copied()).map(async |peer| {
+        let (mut peers, mut untested) = (Vec::new(), BTreeMap::new());
+        for peer in &mut document.peers {
+            let ip = peer.direct_ip.replace(None).flatten();
+            if settings.output.only.is_of(peer) {
+                untested.extend(ip.map(|ip| (peer.node_id.clone(), ip)));
+                peers.push(peer);
+            }
+        }
+        let probes = stream::iter(&mut peers).map(async |peer| {
             let id = peer.node_id.parse().ok()?;
             let addrs = candidates(peer, paths.get(&id), &policy);
             if let Some(ip) = first_responding(endpoint, id, addrs).await {
-                return Some((peer.node_id.clone(), ip));
+                return Some((peer, ip));
             }
             let ip = *untested.get(&peer.node_id)?;
-            let has_responded = peer.status == Status::Answered && settings.resume.is_none();
-            (has_responded || responds_to(local?, id).await).then(|| (peer.node_id.clone(), ip))
+            let has_responded = peer.status == PeerStatus::Answered && settings.resume.is_none();
+            (has_responded || responds_to(local?, id).await).then_some((peer, ip))
         });
         let all = probes.buffer_unordered(MAX_PEERS).for_each(|found| {
-            found.into_iter().for_each(|(node_id, ip)| extras.set_direct_ip(node_id, ip));
+            found.into_iter().for_each(|(peer, ip)| peer.direct_ip = Some(Some(ip)));
             async {}
         });
         let stopped_by = tokio::select! {
@@ -66,8 +70,8 @@ impl Search<'_> {
             () = self.interrupt.asked() => Some(StopReason::Interrupted),
         };
         if stopped_by.is_none() {
-            self.progress
-                .aside(|| warn(peers.into_iter().filter(|it| extras.direct_ip_of(it).is_none())));
+            let unreached = peers.iter().map(|it| &**it).filter(|it| it.direct_ip == Some(None));
+            self.progress.aside(|| warn(unreached));
         }
         stopped_by
     }
@@ -75,11 +79,11 @@ impl Search<'_> {
 
 /// Returns the addresses to probe, the best first. An inner address precedes an outer one, at
 /// which a router may forward only the node's port.
-fn candidates(peer: &Peer, path: Option<&SocketAddr>, policy: &AddressPolicy) -> Vec<SocketAddr> {
+fn candidates(peer: &Row, path: Option<&SocketAddr>, policy: &AddressPolicy) -> Vec<SocketAddr> {
     let announced: Vec<SocketAddr> =
         peer.addrs.iter().flatten().filter_map(|addr| addr.parse().ok()).collect();
-    let carried = peer.dialled.iter().filter(|it| it.outcome == "carried");
-    let paths = carried.filter_map(|it| it.addr.parse().ok()).chain(path.copied());
+    let carried = peer.dialled.iter().filter(|it| it.outcome == DialOutcome::Carried);
+    let paths = carried.filter_map(|it| socket(&it.addr)).chain(path.copied());
     // A public node announces no inner address. Any other that a peer omits is a router's.
     let is_private = |addr: &SocketAddr| !AddressPolicy::is_global(addr.ip());
     let has_inner = announced.iter().any(is_private);
@@ -92,6 +96,11 @@ fn candidates(peer: &Peer, path: Option<&SocketAddr>, policy: &AddressPolicy) ->
     addrs.retain(|addr| may_probe(policy, *addr));
     addrs.sort_by_key(|addr| (addr.ip().is_loopback(), addr.is_ipv6(), !is_private(addr)));
     addrs
+}
+
+/// Returns the socket address, unless `addr` is a relay.
+pub(super) fn socket(addr: &TransportAddr) -> Option<SocketAddr> {
+    if let TransportAddr::Ip(addr) = addr { Some(*addr) } else { None }
 }
 
 async fn first_responding(
@@ -119,7 +128,7 @@ async fn responds_to(node: &Session, peer: PublicKey) -> bool {
     }
 }
 
-fn warn<'a>(peers: impl Iterator<Item = &'a Peer>) {
+fn warn<'a>(peers: impl Iterator<Item = &'a Row>) {
     let mut names: Vec<_> =
         peers.map(|it| it.name.as_deref().unwrap_or(short_id(&it.node_id))).collect();
     if names.is_empty() {
@@ -144,7 +153,7 @@ mod tests {
     fn probed(announced: &[&str], path: &str) -> Vec<String> {
         let addrs = Some(announced.iter().map(|ip| format!("{ip}:1")).collect());
         let template = id_render::samples::complete().peers.remove(0);
-        let peer = Peer { addrs, dialled: Vec::new(), ..template };
+        let peer = Row { addrs, dialled: Vec::new(), ..template };
         let policy = AddressPolicy::new(&Network::derive("office", "secret").unwrap());
         let addrs = candidates(&peer, Some(&format!("{path}:1").parse().unwrap()), &policy);
         addrs.iter().map(|it| it.ip().to_string()).collect()

@@ -9,13 +9,13 @@ mod reading;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use id_client::id_proto::{NetworkTag, SignedAnnouncement, iroh_base::PublicKey};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::journal::Journal;
-use id_render::{Header, model};
+use id_render::{Header, Row, model};
 
 /// Maximum number of edges in journaled responses. Origin: the limit on printed edges. A peer whose
 /// response doesn't fit is queried again.
@@ -37,12 +37,14 @@ pub(super) struct Frame {
 }
 
 /// The first line.
-#[derive(Debug, Serialize)]
-struct VersionLine<'a> {
+#[derive(Debug, Serialize, Deserialize)]
+struct VersionLine {
+    #[serde(skip_deserializing)]
     r#type: &'static str,
     #[serde(flatten)]
-    header: &'a Header,
-    resume: ResumeInfo,
+    header: Header,
+    /// `None` in the output of `--format jsonl`.
+    resume: Option<ResumeInfo>,
 }
 
 /// The crawl's parameters other than the network.
@@ -72,23 +74,13 @@ fn rank(announcement: &SignedAnnouncement) -> Rank {
 }
 
 /// A peer whose query has finished.
-#[derive(Debug, Serialize)]
-struct PeerLine<'a> {
+#[derive(Debug, Serialize, Deserialize)]
+struct PeerLine {
+    #[serde(skip_deserializing)]
     r#type: &'static str,
     #[serde(flatten)]
-    peer: &'a model::Peer,
+    peer: Row,
     #[serde(skip_serializing_if = "Option::is_none")]
-    answer: Option<AnswerInfo>,
-}
-
-/// The fields of a [`PeerLine`] that resuming needs.
-#[derive(Debug, Deserialize)]
-struct AnsweredLine {
-    node_id: String,
-    status: String,
-    path: Option<String>,
-    rtt_ms: Option<f64>,
-    rejected: BTreeMap<String, u32>,
     answer: Option<AnswerInfo>,
 }
 
@@ -109,5 +101,5 @@ struct AnswerInfo {
 struct SummaryLine<'a> {
     r#type: &'static str,
     crawl: &'a model::Crawl,
-    summary: &'a model::Summary,
+    summary: &'a model::Counts,
 }

@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, io, num::NonZeroUsize, sync::Arc, time::SystemT
 use anyhow::Result;
 use futures::future::OptionFuture;
 use id_client::{
-    Appraisal, Crawl, CrawlEvent, CrawlReport, Crawler, Endpoints, Limits, PathKind, PeerStatus,
-    Route, Session, Standing, StandingState, StartNode, StopReason,
+    Appraisal, Crawl, CrawlEvent, CrawlReport, Crawler, Endpoints, Limits, PathKind, Peer,
+    PeerStatus, Route, Session, Standing, StandingState, StartNode, StopReason,
     id_proto::{PeerRoute, SignedAnnouncement, iroh_base::EndpointAddr},
 };
 use id_node::endpoint::{EndpointOptions, Hubs};
-use id_render::{Absence, Check, Document, Extras, Header};
+use id_render::{Document, Header};
 use tokio::time::timeout;
 
 use super::{
@@ -79,30 +79,35 @@ impl Search<'_> {
         let (mut report, Appraisal { verdict, n_omitted, states }) =
             crawl.conclude(&client, seeds, first).await;
         (report.limits.timeout, report.duration) = (limits.timeout, report.duration + waited);
-        let absence = states.map(|states| Absence::of(states, SystemTime::now()));
+        let now = SystemTime::now();
         // Don't wait long: a peer that misses the close drops the connection after its idle
         // timeout.
         let _ = timeout(CLOSE_TIMEOUT, endpoints.close()).await;
         let mut document = Document::of_crawl(header, &report);
-        let mut extras = Extras::of_crawl(&report);
-        extras.absence = absence.map(|absence| absence.beside(&document));
-        extras.own = seeds.first().filter(|_| settings.is_local).map(|it| it.id.to_string());
-        extras.choose_ips(&document, &paths);
+        if let Some(states) = states {
+            document
+                .set_states(&Vec::from_iter(states.into_iter().map(|it| Peer::stated(it, now))));
+        }
+        if settings.is_local
+            && let Some(own) = seeds.first()
+        {
+            document.mark_own(&own.id);
+        }
+        document.choose_ips(&paths);
         routes.inspect(|routes| show_routes(&mut document, routes));
         journal.map(|journal| journal.finish(&document)).transpose()?;
         if settings.probe && report.stopped_by != Some(StopReason::Interrupted) {
             let time = limits.timeout.saturating_sub(started.elapsed());
-            let stopped_by = self.probe(&document, &mut extras, (seeds, &paths), local, time).await;
+            let stopped_by = self.probe(&mut document, (seeds, &paths), local, time).await;
             if let (None, Some(reason)) = (report.stopped_by, stopped_by) {
                 report.stopped_by = Some(reason);
-                (document.crawl.complete, document.crawl.stopped_by) =
-                    (false, Some(reason.as_str()));
+                (document.crawl.complete, document.crawl.stopped_by) = (false, Some(reason));
             }
         }
-        extras.n_omitted = n_omitted;
-        extras.apply_verdict(&mut document, &verdict);
+        document.set_omitted(n_omitted);
+        document.apply_verdict(&verdict);
         if self.settings.check {
-            document.check = Check::of(&report);
+            document.agreement = Some(report.agreement());
         }
         if !self.settings.shows_edges {
             document.graph = None;
@@ -116,7 +121,6 @@ impl Search<'_> {
         };
         Ok(Outcome {
             document,
-            extras,
             stopped_by,
             verdict,
             found,
@@ -196,8 +200,8 @@ fn show_routes(document: &mut Document, routes: &[PeerRoute]) {
         routes.iter().map(|it| (it.peer.to_string(), Route::from(*it))).collect();
     for peer in &mut document.peers {
         let route = routes.get(&peer.node_id).copied();
-        if route.is_some() || peer.path == Some(PathKind::Relay.as_str()) {
-            *peer = peer.clone().routed(route);
+        if route.is_some() || peer.path == Some(PathKind::Relay) {
+            peer.set_route(route);
         }
     }
 }
@@ -209,7 +213,7 @@ fn announcements(report: CrawlReport) -> Vec<SignedAnnouncement> {
     peers.sort_by_key(|peer| match peer.status {
         PeerStatus::Answered => 0,
         PeerStatus::NotAsked => 1,
-        PeerStatus::Failed { .. } => 2,
+        PeerStatus::Failed => 2,
     });
     peers.into_iter().filter_map(|peer| peer.announcement).collect()
 }

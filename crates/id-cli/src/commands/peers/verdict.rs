@@ -1,12 +1,12 @@
 //! The exit code of a search, and its messages on stderr.
 
 use id_client::{
-    FailKind, StopReason, Verdict,
+    Agreement, Alone, FailKind, PeerState, PeerStatus, StopReason, Verdict,
     id_proto::{TagFilter, iroh_base::PublicKey},
 };
 use id_node::settings::{LanOnly, running};
 
-use super::{Outcome, Silence};
+use super::{Outcome, Silence, probe::socket};
 use crate::{
     commands::{hint, loopback_hint, node_state::incomplete},
     exit::Exit,
@@ -17,8 +17,8 @@ use crate::{
     stderr,
 };
 use id_render::{
-    Agreement, Check, Document, Extras, Peer, Status,
-    model::{Alone, LimitsInfo, SourceKind, Summary},
+    Document, Row,
+    model::{Counts, LimitsInfo, SourceKind},
     sanitize,
 };
 
@@ -26,7 +26,7 @@ use id_render::{
 pub(super) fn report_outcome(outcome: &Outcome, settings: &OutputSettings) -> Exit {
     let document = &outcome.document;
     if settings.format == Format::Table && settings.progress.shows_progress() {
-        stderr::note(&counts(document, &outcome.extras, &settings.only));
+        stderr::note(&counts(document, &settings.only));
     }
     if settings.format == Format::Table && settings.progress.prints_notes() {
         views(document).iter().for_each(|said| stderr::note(said));
@@ -49,7 +49,7 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &OutputSettings) -> Ex
     let warnings = joining
         .into_iter()
         .chain(stopped)
-        .chain(omitted_members(outcome.extras.n_omitted))
+        .chain(omitted_members(document.summary.omitted))
         .chain(rejections(&document.summary))
         .chain(sole_source_warnings(document));
     let warnings =
@@ -57,8 +57,7 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &OutputSettings) -> Ex
     let unchecked = wanted.expected.iter().filter(|name| may_be_left_out(name, outcome));
     let unchecked =
         unchecked.map(|name| format!("`{name}` is unchecked: it may be beyond --max-peers"));
-    let warnings =
-        warnings.chain(unchecked).chain(settings.only.mistake(document, &outcome.extras));
+    let warnings = warnings.chain(unchecked).chain(settings.only.mistake(document));
     warnings.for_each(|warning| stderr::warning(&warning));
     if let Some(lone) = &outcome.lone {
         stderr::warning(&sanitize::text(&lone.cause));
@@ -122,10 +121,10 @@ fn decide(outcome: &Outcome, wanted: Wanted<'_>) -> Exit {
 
 /// Describes each unmet condition.
 fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) -> Vec<String> {
-    let Outcome { document, extras, .. } = outcome;
-    let peers = || document.peers.iter().filter(|peer| extras.matches(peer, tags));
+    let document = &outcome.document;
+    let peers = || document.peers.iter().filter(|peer| peer.matches(tags));
     let (known, kind) = (peers().count(), if tags.is_empty() { "peers" } else { "matching peers" });
-    let counts = |peer: &&Peer| peer.status != Status::Failed || peer.is_up(extras);
+    let counts = |peer: &&Row| peer.status != PeerStatus::Failed || peer.is_up();
     let reachable = peers().filter(counts).count();
     let found = match known == reachable {
         true => format!("{known} {kind} known"),
@@ -134,10 +133,10 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) ->
     let too_few = (reachable < min_peers).then(|| format!("{found}, --min-peers {min_peers}"));
     let expected = expected.iter().filter(|name| !may_be_left_out(name, outcome));
     let missing = expected.filter_map(|name| missing(name, outcome));
-    let disagreed = match &document.check {
-        Check::Known(agreement) if agreement.split => Some(split(agreement)),
-        Check::Unknown => Some("views can't be compared: too many peers or edges".to_owned()),
-        Check::Known(_) | Check::NotWanted => None,
+    let disagreed = match &document.agreement {
+        Some(Some(agreement)) if agreement.split => Some(split(agreement)),
+        Some(None) => Some("views can't be compared: too many peers or edges".to_owned()),
+        _ => None,
     };
     let is_fault = outcome.verdict.standing().is_some_and(|it| it.state.is_fault());
     let partial =
@@ -148,8 +147,9 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) ->
 /// Returns a warning for each expected name that is up, but that a gone peer with another id also
 /// had.
 fn namesakes(outcome: &Outcome, wanted: Wanted<'_>) -> Vec<String> {
-    let absence = outcome.extras.absence.iter();
-    let gone: Vec<_> = absence.flat_map(|it| it.gone.iter().chain(&it.replaced)).collect();
+    let replaced =
+        outcome.document.former.iter().filter(|it| it.state() == Some(PeerState::Replaced));
+    let gone: Vec<_> = outcome.document.gone().iter().chain(replaced).collect();
     let up = wanted.expected.iter().filter(|name| missing(name, outcome).is_none());
     let earlier = |name: &String| {
         let peer = gone.iter().find(|peer| peer.name.as_ref() == Some(name));
@@ -159,10 +159,9 @@ fn namesakes(outcome: &Outcome, wanted: Wanted<'_>) -> Vec<String> {
 }
 
 /// Returns the strongest way in which `called` denotes a present or gone peer.
-fn best_match(called: &str, Outcome { document, extras, .. }: &Outcome) -> Option<Match> {
-    let present = document.peers.iter().map(|peer| (&peer.node_id, &peer.name));
-    let gone = extras.absence.iter().flat_map(|it| &it.gone).map(|it| (&it.node_id, &it.name));
-    present.chain(gone).filter_map(|(id, name)| Match::of(id, name.as_deref(), called)).min()
+fn best_match(called: &str, Outcome { document, .. }: &Outcome) -> Option<Match> {
+    let all = document.peers.iter().chain(document.gone());
+    all.filter_map(|it| Match::of(&it.node_id, it.name.as_deref(), called)).min()
 }
 
 /// Returns whether an expected peer may be unknown only because the list ends at `--max-peers`.
@@ -175,7 +174,7 @@ fn missing(called: &str, outcome: &Outcome) -> Option<String> {
     if called.is_empty() {
         return Some("--expect names no peer".to_owned());
     }
-    let (Outcome { document, extras, .. }, best) = (outcome, best_match(called, outcome));
+    let (document, best) = (&outcome.document, best_match(called, outcome));
     let is_it = |name: &Option<String>, id: &str| {
         best.is_some() && Match::of(id, name.as_deref(), called) == best
     };
@@ -183,19 +182,17 @@ fn missing(called: &str, outcome: &Outcome) -> Option<String> {
         document.peers.iter().filter(|peer| is_it(&peer.name, &peer.node_id)).peekable();
     let first = listed.peek().copied();
     let is_namesake =
-        |peer: &Peer| best == Some(Match::Name) && outcome.namesakes.contains(&peer.node_id);
-    if listed.any(|peer| peer.is_up(extras) && !is_namesake(peer)) {
+        |peer: &Row| best == Some(Match::Name) && outcome.namesakes.contains(&peer.node_id);
+    if listed.any(|peer| peer.is_up() && !is_namesake(peer)) {
         return None;
     }
-    let gone = extras.absence.iter().flat_map(|absence| &absence.gone);
-    let gone = gone
-        .filter(|peer| is_it(&peer.name, &peer.node_id))
-        .min_by(|a, b| a.gone_secs.total_cmp(&b.gone_secs));
+    let gone = document.gone().iter().filter(|peer| is_it(&peer.name, &peer.node_id));
+    let gone = gone.filter_map(|it| Some((it, it.gone_secs?))).min_by(|a, b| a.1.total_cmp(&b.1));
     let how = match (first, gone) {
         (Some(peer), _) if is_namesake(peer) => taken_name(short_id(&peer.node_id)),
-        (Some(peer), _) => peer.presence(extras).into_owned(),
-        (None, Some(peer)) => {
-            format!("{} {} ago", peer.presence(), short_duration(peer.gone_secs as u64))
+        (Some(peer), _) => peer.presence().into_owned(),
+        (None, Some((peer, secs))) => {
+            format!("{} {} ago", peer.presence(), short_duration(secs as u64))
         }
         (None, None) => "unknown peer".to_owned(),
     };
@@ -223,7 +220,7 @@ fn split(agreement: &Agreement) -> String {
 
 /// Summarizes how well the peers' views agree.
 fn views(document: &Document) -> Option<String> {
-    let Check::Known(agreement) = &document.check else { return None };
+    let agreement = document.agreement.as_ref()?.as_ref()?;
     let poorest = agreement.views.iter().max_by(|a, b| a.missing.cmp(&b.missing))?;
     let poorest = match poorest.missing {
         0 => "all know each other".to_owned(),
@@ -237,19 +234,19 @@ fn views(document: &Document) -> Option<String> {
     Some(format!("{} views: {poorest}; {n_one_way} one-way edges", agreement.views.len()))
 }
 
-fn counts(document: &Document, extras: &Extras, only: &PeerFilter) -> String {
+fn counts(document: &Document, only: &PeerFilter) -> String {
     let time = document.crawl.duration_ms as f64 / 1e3;
-    let count = |document: &Document, extras: &Extras| match document.crawl.source {
-        SourceKind::Rpc => document.presence_counts(extras).to_string(),
+    let count = |document: &Document| match document.crawl.source {
+        SourceKind::Rpc => document.presence_counts().to_string(),
         SourceKind::Gossip => format!("{} known by their announcements", document.peers.len()),
     };
     if *only == PeerFilter::default() {
-        return format!("{} ({time:.1} s)", count(document, extras));
+        return format!("{} ({time:.1} s)", count(document));
     }
-    let n_all = document.peers.len() + document.presence_counts(extras).gone;
-    let (mut document, mut extras) = (document.clone(), extras.clone());
-    only.apply(&mut document, &mut extras);
-    format!("{}, selected from {n_all} ({time:.1} s)", count(&document, &extras))
+    let n_all = document.peers.len() + document.gone().len();
+    let mut document = document.clone();
+    only.apply(&mut document);
+    format!("{}, selected from {n_all} ({time:.1} s)", count(&document))
 }
 
 fn early_stop_warning(reason: StopReason, limits: &LimitsInfo) -> String {
@@ -266,17 +263,17 @@ fn early_stop_warning(reason: StopReason, limits: &LimitsInfo) -> String {
 }
 
 /// Warns of rejections that indicate a faulty peer. Expired, newer and foreign entries are routine.
-fn rejections(summary: &Summary) -> Option<String> {
+fn rejections(summary: &Counts) -> Option<String> {
     let faults = ["bad_signature", "malformed", "future_dated"];
     let faults = faults
         .iter()
-        .filter_map(|reason| summary.rejected.get(reason).map(|n| format!("{n} {reason}")));
+        .filter_map(|reason| summary.rejected.get(*reason).map(|n| format!("{n} {reason}")));
     let faults: Vec<String> = faults.collect();
     (!faults.is_empty()).then(|| format!("rejected announcements: {}", faults.join(", ")))
 }
 
-fn omitted_members(n: u64) -> Option<String> {
-    (n > 0).then(|| {
+fn omitted_members(n: Option<u64>) -> Option<String> {
+    n.map(|n| {
         format!(
             "the list omits members that lack this secret ({n}); `id-cli secret status` on a member \
              names them"
@@ -297,11 +294,11 @@ const MAX_NAMED: usize = 5;
 ///
 /// This is not proof of forgery: an honest node whose network died looks the same.
 fn sole_source_warnings(document: &Document) -> Vec<String> {
-    let alone = |peer: &Peer| Some((short_id(&peer.node_id).to_owned(), peer.told?.alone?));
+    let alone = |peer: &Row| Some((short_id(&peer.node_id).to_owned(), peer.told?.alone?));
     let mut barren: Vec<_> =
-        document.peers.iter().filter_map(alone).filter(|(_, alone)| alone.is_barren).collect();
+        document.peers.iter().filter_map(alone).filter(|(_, alone)| alone.is_barren()).collect();
     barren.sort_by_key(|(_, alone)| std::cmp::Reverse(alone.failed));
-    let said = |(id, Alone { known, asked, failed, .. }): &(String, Alone)| {
+    let said = |(id, Alone { known, asked, failed }): &(String, Alone)| {
         format!(
             "{id} listed {known} peers that no other node listed; {failed} of the {asked} queried \
              failed"
@@ -313,7 +310,7 @@ fn sole_source_warnings(document: &Document) -> Vec<String> {
 }
 
 fn report_no_source(Outcome { document, verdict, silence, .. }: &Outcome) {
-    let answered = document.peers.iter().find(|peer| peer.status == Status::Answered);
+    let answered = document.peers.iter().find(|peer| peer.status == PeerStatus::Answered);
     if let (Some(peer), Verdict::Failed(error)) = (answered, verdict) {
         stderr::failure(&format!(
             "{}: {} ({})",
@@ -326,12 +323,13 @@ fn report_no_source(Outcome { document, verdict, silence, .. }: &Outcome) {
         }
         return;
     }
-    match document.peers.iter().find(|peer| peer.status == Status::Failed) {
+    match document.peers.iter().find(|peer| peer.status == PeerStatus::Failed) {
         Some(peer) => {
-            let (error, why) = (peer.error.unwrap_or("?"), peer.error_message.as_deref());
+            let (error, why) =
+                (peer.error.as_deref().unwrap_or("?"), peer.error_message.as_deref());
             let id = short_id(&peer.node_id);
             stderr::failure(&format!("no node responded; {id}: {error} ({})", why.unwrap_or("?")));
-            let dialled = peer.dialled.iter().filter_map(|it| it.addr.parse().ok());
+            let dialled = peer.dialled.iter().filter_map(|it| socket(&it.addr));
             loopback_hint(error, dialled).or(hint(error)).into_iter().for_each(stderr::hint);
         }
         None => {
@@ -361,7 +359,6 @@ mod tests {
         let document = samples::complete();
         Outcome {
             document,
-            extras: id_render::Extras::default(),
             stopped_by,
             verdict: match reached {
                 Reached::SomeNode => Verdict::Complete,
@@ -415,7 +412,7 @@ mod tests {
     #[test]
     fn peers_that_failed_do_not_count() {
         let document = samples::partial();
-        let Summary { known, failed, .. } = document.summary;
+        let Counts { known, failed, .. } = document.summary;
         let outcome = Outcome { document, ..outcome(None, Reached::SomeNode) };
         let unmet = |min_peers| super::unmet(&outcome, Wanted { min_peers, ..Wanted::default() });
         assert_ne!(failed, 0);
@@ -427,44 +424,43 @@ mod tests {
 
     #[test]
     fn expect_matches_name_and_id() {
-        let (document, extras) = (samples::partial(), samples::extras());
-        let outcome = Outcome { document, extras, ..outcome(None, Reached::SomeNode) };
+        let document = samples::detailed(samples::partial());
+        let outcome = Outcome { document, ..outcome(None, Reached::SomeNode) };
         let missed = |called: &str| {
             unmet(&outcome, Wanted { expected: &[called.to_owned()], ..Wanted::default() })
                 .join("; ")
         };
-        let silent = outcome.document.peers.iter().find(|it| it.status == Status::Failed).unwrap();
+        let silent =
+            outcome.document.peers.iter().find(|it| it.status == PeerStatus::Failed).unwrap();
         assert_eq!(missed("ash"), "");
         assert_eq!(
             missed(&silent.node_id[..8]),
             format!("`{}` is missing: failed: timeout", &silent.node_id[..8])
         );
-        let gone = &outcome.extras.absence.as_ref().unwrap().gone[0].node_id[..8];
+        let gone = &outcome.document.gone()[0].node_id[..8];
         assert_eq!(missed(gone), format!("`{gone}` is missing: lost 1h00m ago"));
         assert_eq!(missed("attic"), "`attic` is missing: unknown peer");
     }
 
     #[test]
     fn namesake_is_expected_only_by_its_id() {
-        let (document, extras) = (samples::partial(), samples::extras());
+        let document = samples::detailed(samples::partial());
         let ash = document.peers.iter().find(|it| it.name.as_deref() == Some("ash")).unwrap();
         let id = ash.node_id.clone();
         let namesakes = vec![id.clone()];
-        let outcome = Outcome { document, extras, namesakes, ..outcome(None, Reached::SomeNode) };
+        let outcome = Outcome { document, namesakes, ..outcome(None, Reached::SomeNode) };
         assert!(missing("ash", &outcome).unwrap().contains("has taken that name"));
         assert_eq!(missing(&id, &outcome), None);
     }
 
     #[test]
     fn expected_name_is_not_met_by_an_id_prefix() {
-        let (document, mut extras) = (samples::partial(), samples::extras());
+        let document = samples::detailed(samples::partial());
         let ash = document.peers.iter().find(|it| it.name.as_deref() == Some("ash")).unwrap();
         let prefix = ash.node_id[..4].to_owned();
-        let mut outcome =
-            Outcome { document, extras: extras.clone(), ..outcome(None, Reached::SomeNode) };
+        let mut outcome = Outcome { document, ..outcome(None, Reached::SomeNode) };
         assert_eq!(missing(&prefix, &outcome), None);
-        extras.absence.as_mut().unwrap().gone[0].name = Some(prefix.clone());
-        outcome.extras = extras;
+        outcome.document.gone.as_mut().unwrap()[0].name = Some(prefix.clone());
         assert_eq!(
             missing(&prefix, &outcome).unwrap(),
             format!("`{prefix}` is missing: lost 1h00m ago")
@@ -494,26 +490,26 @@ mod tests {
             (decide(&outcome, wanted), unmet(&outcome, wanted).join("; "))
         };
         let whole = Agreement { split: false, ..samples::split() };
-        assert_eq!(verdict(Check::Known(whole)), (Exit::Ok, String::new()));
+        assert_eq!(verdict(Some(whole)), (Exit::Ok, String::new()));
         let one_way = Agreement { islands: vec![5], ..samples::split() };
         let says = |exit, says: &str| (exit, says.to_owned());
         assert_eq!(
-            verdict(Check::Known(samples::split())),
+            verdict(Some(samples::split())),
             says(Exit::Unmet, "the network is split: parts of 3, 2 know nothing of each other")
         );
         assert_eq!(
-            verdict(Check::Known(one_way)),
+            verdict(Some(one_way)),
             says(
                 Exit::Unmet,
                 "the network is split: parts of 3, 2 don't know each other both ways"
             )
         );
-        assert_eq!(verdict(Check::Unknown).0, Exit::Unmet);
+        assert_eq!(verdict(None).0, Exit::Unmet);
     }
 
     #[test]
     fn poorest_view_is_named() {
-        let said = views(&samples::checked(Check::Known(samples::split()))).unwrap();
+        let said = views(&samples::checked(Some(samples::split()))).unwrap();
         let poorest = &samples::id(4)[..10];
         let expected =
             format!("5 views: {poorest} lacks most, 75.0 % of the others; 0 one-way edges");
@@ -548,7 +544,7 @@ mod tests {
 
     #[test]
     fn counts_use_table_words() {
-        let said = counts(&samples::partial(), &Extras::default(), &PeerFilter::default());
+        let said = counts(&samples::partial(), &PeerFilter::default());
         assert_eq!(said, "2 up, 2 not reached (0.8 s)");
     }
 }

@@ -3,13 +3,12 @@
 use anyhow::Result;
 use id_client::{
     StandingState, StartNode, Verdict,
-    id_proto::{PeerState, iroh_base::PublicKey},
+    id_proto::{Peer, PeerState, iroh_base::PublicKey},
 };
-use id_render::Absence;
 
 use crate::{
     commands::{
-        node_state::{TableWait, absence},
+        node_state::{TableWait, absence, how_gone},
         operator::{Operator, Secrets},
     },
     exit::Exit,
@@ -19,7 +18,7 @@ use crate::{
 /// The node's gone peers, and whether it can tell that a member is gone.
 #[derive(Debug)]
 pub(super) struct Presence {
-    absence: Absence,
+    absence: Vec<Peer>,
     verdict: Verdict,
 }
 
@@ -51,7 +50,7 @@ impl Presence {
     /// applies.
     pub(super) fn state(&self, member: &PublicKey) -> Option<&'static str> {
         let is_blind = self.verdict.standing().is_some_and(|it| it.state != StandingState::Expired);
-        let known = self.absence.how_gone(&member.to_string());
+        let known = how_gone(&self.absence, &member.to_string());
         known.or(is_blind.then_some(PeerState::OutOfReach.as_str()))
     }
 

@@ -1,12 +1,14 @@
 //! The metrics of the permanent members that are not up.
 
-use std::time::SystemTime;
-
-use id_discovery::daemon::{Responder, stated};
-use id_render::{Absence, GonePeer, sanitize, text::short_id};
+use id_discovery::daemon::Responder;
+use id_proto::PeerState;
+use id_render::{Row, sanitize, text::short_id};
 use iroh_metrics::{EncodeLabelSet, Family, Gauge, MetricsGroup};
 
-use crate::http::expectation::Expectation;
+use crate::http::{documents::stated_peers, expectation::Expectation};
+
+/// The state of a member without any known announcement.
+const ABSENT: &str = "absent";
 
 /// Maximum number of members that labels name. Origin: a guess; more alerts would tell nothing new.
 const MAX_NAMED: usize = 256;
@@ -33,12 +35,16 @@ impl MemberMetrics {
         let roster = responder.roster();
         let roster = roster.as_ref().map(|it| (it, now.unix.as_secs()));
         let expectation = Expectation::new(responder.network.is_private(), roster);
-        let mut absence = Absence::of(stated(&view, now.mono), SystemTime::now());
-        expectation.add_absent(&view, &mut absence);
-        Self::count(expectation, &absence.gone)
+        let stated = stated_peers(&view, now.mono);
+        let mut gone: Vec<_> =
+            stated.iter().filter(|it| !it.state.is_present()).map(Row::of).collect();
+        let absent = expectation.absent(&view, &gone);
+        gone.retain(|it| !it.is_former());
+        gone.extend(absent);
+        Self::count(expectation, &gone)
     }
 
-    fn count(expectation: Expectation<'_>, gone: &[GonePeer]) -> Self {
+    fn count(expectation: Expectation<'_>, gone: &[Row]) -> Self {
         let permanent = gone.iter().filter(|it| expectation.is_permanent(it));
         let (missing, exempt): (Vec<_>, Vec<_>) =
             permanent.partition(|it| expectation.is_fault(it));
@@ -51,7 +57,7 @@ impl MemberMetrics {
                 _ => peer.name.as_deref(),
             };
             let member = sanitize::text(name.unwrap_or(short_id(&peer.node_id))).into_owned();
-            let labels = ByMember { member, state: peer.state };
+            let labels = ByMember { member, state: peer.state().map_or(ABSENT, PeerState::as_str) };
             // Without a roster, several peers may have one name.
             let gauge = metrics.member_missing.get_or_create(&labels);
             gauge.set(gauge.get().max(value));
@@ -69,12 +75,12 @@ mod tests {
 
     use super::*;
 
-    fn gone(name: &str, state: &'static str) -> GonePeer {
-        let template = samples::extras().absence.unwrap().gone.remove(0);
-        GonePeer { name: Some(name.to_owned()), state, ..template }
+    fn gone(name: &str, state: &'static str) -> Row {
+        let state = PeerState::from_name(state).unwrap();
+        Row::of(&samples::stated(samples::announcement(9, Some(name)), state))
     }
 
-    fn lines(expectation: Expectation<'_>, gone: &[GonePeer]) -> Vec<String> {
+    fn lines(expectation: Expectation<'_>, gone: &[Row]) -> Vec<String> {
         let mut registry = Registry::default();
         registry.register(Arc::new(MemberMetrics::count(expectation, gone)));
         let text = registry.encode_openmetrics_to_string().unwrap();
@@ -84,7 +90,7 @@ mod tests {
     #[test]
     fn lost_peers_are_missing_only_in_a_private_network() {
         let mut peers = [gone("a\"}\n", "lost"), gone("laptop", "lost"), gone("pod", "left")];
-        peers[1].tags.insert("intermittent".into(), "true".into());
+        peers[1].tags = Some(Some(samples::tags(&[("intermittent", "true")])));
         let expected = [
             "id_missing_members 1",
             "id_member_missing{member=\"a\\\"}\u{fffd}\",state=\"lost\"} 1",
@@ -96,7 +102,9 @@ mod tests {
 
     #[test]
     fn labels_are_bounded_but_all_are_counted() {
-        let peers: Vec<_> = (0..1000).map(|n| gone(&format!("n{n}"), "lost")).collect();
+        let lost = gone("", "lost");
+        let peers: Vec<_> =
+            (0..1000).map(|n| Row { name: Some(format!("n{n}")), ..lost.clone() }).collect();
         let lines = lines(Expectation::Secret, &peers);
         assert_eq!((&*lines[0], lines[1..].len()), ("id_missing_members 1000", MAX_NAMED));
     }

@@ -1,7 +1,7 @@
 //! The page of one machine: all its tags and addresses, and its recent events.
 
 use id_render::{
-    Peer, health_word, sanitize,
+    Document, Row, health_word, sanitize,
     text::{millis, number, short_id},
 };
 use maud::{Html, html};
@@ -11,22 +11,21 @@ use crate::http::events::PastEvent;
 
 /// Renders the page, or a hint if the machine is unknown.
 pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Html {
-    let peer = cx.document.peers.iter().find(|it| it.node_id == node_id);
-    let gone = cx.extras.absence.iter().flat_map(|it| it.all()).find(|it| it.node_id == node_id);
-    let machine = peer.map(|it| Machine::present(it, cx.extras));
+    let Document { peers, former, .. } = cx.document;
+    let row = peers.iter().chain(cx.document.gone()).chain(former).find(|it| it.node_id == node_id);
     let back = html! { p { a href=(PATH) { "all peers" } } };
-    let Some(machine) = machine.or(gone.map(|it| Machine::gone(it, cx.extras))) else {
+    let Some(row) = row else {
         let unknown = html! { main #details { p { "This node knows no such machine." } (back) } };
         return frame(cx, None, &unknown);
     };
-    let tags = peer.map_or(gone.map(|it| &it.tags), |it| cx.extras.tags_of(it));
+    let (machine, tags) = (Machine::of(row), row.tags());
     let content = html! {
         main #details {
             h2 { bdi { (machine.label()) } }
             dl {
                 dt { "status" } dd.status.(machine.kind.as_str()) { (machine.status) }
                 dt { "seen" } dd { (machine.seen) }
-                @if let Some(gone) = gone.filter(|it| !it.since.is_empty()) { dt { "since" } dd { (gone.since) } }
+                @if let Some(since) = &row.since { dt { "since" } dd { (since) } }
                 @if let Some(members) = cx.members { dt { "kind" } dd { (members.kind(node_id)) } }
                 @if !machine.services.is_empty() { dt { "services" } }
                 @for (offer, is_unchecked) in &machine.services {
@@ -37,17 +36,17 @@ pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Htm
                 }
                 dt { "node" } dd { code { (node_id) } (rows::copy(node_id)) }
                 dt { "version" } dd { bdi { (machine.version.as_deref().unwrap_or("-")) } }
-                @if let Some(peer) = peer { (connection(peer, cx.own)) }
+                @if !row.is_gone() { (connection(row, cx.own)) }
                 @if !machine.addrs.is_empty() { dt { "addresses" } }
                 @for addr in machine.addrs.iter().map(|it| sanitize::text(it)) {
                     dd { code { (addr) } button.copy type="button" aria-label={ "copy " (addr) } {} }
                 }
             }
             h3 { "tags" }
-            @if let Some(tags) = tags.filter(|it| !it.is_empty()) {
+            @if !tags.is_empty() {
                 dl { @for (key, value) in tags { dt { bdi { (sanitize::text(key)) } } dd { bdi { (sanitize::text(value)) } } } }
             } @else { p.hint { "none" } }
-            @if peer.is_some_and(|it| cx.extras.lacks_tags(it)) { p.hint { "Some tags have not been fetched." } }
+            @if row.tags_incomplete { p.hint { "Some tags have not been fetched." } }
             h3 { "recent events" }
             @if events.is_empty() { p.hint { "none" } } @else {
                 dl { @for event in events { dt { time { (event.at) } } dd {
@@ -61,7 +60,7 @@ pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Htm
     frame(cx, None, &content)
 }
 
-fn connection(peer: &Peer, own: &str) -> Html {
+fn connection(peer: &Row, own: &str) -> Html {
     let introducer = match peer.via.first() {
         _ if peer.node_id == own => "this node",
         None => "-",
@@ -69,7 +68,7 @@ fn connection(peer: &Peer, own: &str) -> Html {
         Some(by) => short_id(by),
     };
     html! {
-        dt { "path" } dd { (peer.path.unwrap_or("-")) }
+        dt { "path" } dd { (peer.path.map_or("-", |it| it.as_str())) }
         dt { "rtt" } dd { (millis(peer.rtt_ms)) }
         dt { "reported by" } dd { (introducer) }
         dt { "blobs" } dd { (number(peer.blob_count)) }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use id_render::Peer;
+use id_render::Row;
 
 use super::machine;
 
@@ -11,7 +11,7 @@ use super::machine;
 pub(super) struct NameCounts(HashMap<String, usize>);
 
 impl NameCounts {
-    pub(super) fn of(peers: &[Peer]) -> Self {
+    pub(super) fn of(peers: &[Row]) -> Self {
         let mut counts = HashMap::with_capacity(peers.len());
         for name in peers.iter().filter_map(|peer| machine::name(peer.name.as_deref())) {
             *counts.entry(key(&name)).or_default() += 1;

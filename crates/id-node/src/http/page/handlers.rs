@@ -101,14 +101,14 @@ async fn render_page(
         let members = responder.roster().map(|roster| Members { roster, now });
         let roster = members.as_ref().map(|it| (&it.roster, now));
         let expectation = Expectation::new(responder.network.is_private(), roster);
-        let (document, mut extras) = listing_of(node, &view);
-        expectation.add_absent(&view, extras.absence.get_or_insert_default());
+        let mut document = listing_of(node, &view);
+        let absent = expectation.absent(&view, document.gone().iter().chain(&document.former));
+        document.gone.get_or_insert_default().extend(absent);
         let own = &responder.me.to_string();
         let hub_advice = responder.hub_fault();
         let cx = Context {
             document: &document,
-            extras: &extras,
-            services: &Services::of(&document, &extras).with_errors(own, node.check_errors()),
+            services: &Services::of(&document).with_errors(own, node.check_errors()),
             members: members.as_ref(),
             expectation,
             is_dht_silent: responder.channels.is_dht_silent(),

@@ -2,7 +2,7 @@
 
 use id_discovery::{Standing, StandingState};
 use id_proto::services::Health;
-use id_render::{Peer, is_intermittent, sanitize};
+use id_render::{Row, sanitize};
 use maud::{Html, html};
 
 use super::{
@@ -39,19 +39,15 @@ pub(super) struct Trouble<'a> {
 
 impl<'a> Trouble<'a> {
     pub(super) fn of(cx: &Context<'a>) -> Self {
-        let Context { document, extras, expectation, .. } = *cx;
-        let gone = extras.absence.iter().flat_map(|it| &it.gone);
-        let gone = gone.filter(|it| expectation.is_fault(it)).map(|it| Machine::gone(it, extras));
-        let is_expected = |peer: &&Peer| {
-            let tag = |key: &str| extras.tags_of(peer)?.get(key).map(String::as_str);
-            !matches!(expectation, Expectation::Public) && !is_intermittent(tag)
-        };
-        let silent = document.peers.iter().filter(|it| !it.is_up(extras)).filter(is_expected);
+        let Context { document, expectation, .. } = *cx;
+        let gone = document.gone().iter().filter(|it| expectation.is_fault(it));
+        let is_expected =
+            |peer: &&Row| !matches!(expectation, Expectation::Public) && !peer.is_intermittent();
+        let silent = document.peers.iter().filter(|it| !it.is_up()).filter(is_expected);
         let (up, services): (Vec<_>, _) =
             cx.services.all().iter().partition(|it| it.worst() == Health::Up);
         let is_well = matches!(cx.standing.state, StandingState::Member | StandingState::Alone);
-        let mut machines: Vec<_> =
-            gone.chain(silent.map(|it| Machine::present(it, extras))).collect();
+        let mut machines: Vec<_> = gone.chain(silent).map(Machine::of).collect();
         let is_cut_off =
             matches!(cx.standing.state, StandingState::Isolated | StandingState::Revoked)
                 || machines.iter().any(|it| it.kind == Kind::OutOfReach);
@@ -93,7 +89,7 @@ impl<'a> Trouble<'a> {
             && refusing.is_empty()
             && !lacks_dht;
         let n_unchecked = cx.services.all().iter().filter(|it| it.has_unchecked()).count();
-        let n_up = cx.document.presence_counts(cx.extras).up;
+        let n_up = cx.document.presence_counts().up;
         html! {
             div #health .fault[self.is_fault()] .well[is_well] .cut-off[*is_cut_off] {
                 @if is_well {

@@ -1,11 +1,9 @@
-//! The sanitized display fields that live and gone peers have in common.
+//! The sanitized display fields of a live or gone peer.
 
 use std::borrow::Cow;
 
 use id_proto::{PeerState, services::Offer};
-use id_render::{Extras, GonePeer, Peer, sanitize, text::short_id};
-
-use crate::http::expectation::ABSENT;
+use id_render::{Row, sanitize, text::short_id};
 
 /// The status of a member that is not up, if the node does not know whether it is lost or has left.
 pub(super) const GONE: &str = "gone";
@@ -48,43 +46,21 @@ pub(super) enum Kind {
 }
 
 impl<'a> Machine<'a> {
-    pub(super) fn present(peer: &'a Peer, extras: &Extras) -> Self {
+    pub(super) fn of(peer: &'a Row) -> Self {
         Self {
             node_id: &peer.node_id,
             name: name(peer.name.as_deref()),
-            address: extras.address_of(peer),
-            status: peer.shown_status(extras),
-            kind: if peer.is_up(extras) { Kind::Up } else { Kind::NotReached },
-            seen: peer.seen(extras),
-            is_hub: extras.is_hub(peer),
-            services: services_of(peer, extras),
-            version: peer.shown_version().map(sanitize::text),
-            tags: extras.tags_text(peer).as_deref().map(sanitized),
-            tags_summary: extras.tags_summary(peer).as_deref().map(sanitized),
-            blob_count: peer.blob_count,
-            addrs: peer.addrs.as_deref().unwrap_or_default(),
-        }
-    }
-
-    pub(super) fn gone(peer: &'a GonePeer, extras: &Extras) -> Self {
-        Self {
-            node_id: &peer.node_id,
-            name: name(peer.name.as_deref()),
-            address: peer.shown_address(),
-            status: if peer.state == ABSENT { GONE.into() } else { peer.presence().into() },
-            kind: match peer.is_missing() {
-                _ if peer.state == PeerState::OutOfReach.as_str() => Kind::OutOfReach,
-                true => Kind::Missing,
-                false => Kind::Left,
-            },
-            seen: peer.seen(extras),
+            address: peer.address(),
+            status: peer.shown_status(),
+            kind: Kind::of(peer),
+            seen: peer.seen(),
             is_hub: peer.is_hub(),
-            services: peer.services().into_iter().map(|it| (it, false)).collect(),
+            services: services_of(peer),
             version: peer.shown_version().map(sanitize::text),
             tags: peer.tags_text().as_deref().map(sanitized),
             tags_summary: peer.tags_summary().as_deref().map(sanitized),
-            blob_count: None,
-            addrs: &peer.addrs,
+            blob_count: peer.shown_blob_count(),
+            addrs: peer.addrs.as_deref().unwrap_or_default(),
         }
     }
 
@@ -95,6 +71,16 @@ impl<'a> Machine<'a> {
 }
 
 impl Kind {
+    fn of(peer: &Row) -> Self {
+        match peer.state() {
+            _ if peer.is_up() => Self::Up,
+            _ if !peer.is_gone() => Self::NotReached,
+            Some(PeerState::OutOfReach) => Self::OutOfReach,
+            _ if peer.is_missing() => Self::Missing,
+            _ => Self::Left,
+        }
+    }
+
     /// Returns the CSS class of the status cell.
     pub(super) fn as_str(self) -> &'static str {
         match self {
@@ -106,13 +92,13 @@ impl Kind {
     }
 }
 
-/// Returns each service of a live peer, and whether it has no health check.
-pub(super) fn services_of(peer: &Peer, extras: &Extras) -> Vec<(Offer, bool)> {
+/// Returns each service of a peer, and whether it has no health check.
+pub(super) fn services_of(peer: &Row) -> Vec<(Offer, bool)> {
     let marked = |offer: Offer| {
-        let is_unchecked = extras.is_unchecked(peer, &offer.name);
+        let is_unchecked = peer.is_unchecked(&offer.name);
         (offer, is_unchecked)
     };
-    extras.services_of(peer).into_iter().map(marked).collect()
+    peer.services().into_iter().map(marked).collect()
 }
 
 /// Returns the sanitized name, or `None` if it is blank.

@@ -1,7 +1,7 @@
 //! The peers that match a search, and their pagination.
 
-use id_proto::services::Health;
-use id_render::{GonePeer, Peer};
+use id_proto::{PeerState, services::Health};
+use id_render::Row;
 
 use super::{
     Context, MAX_ROWS, duplicates::NameCounts, machine::Machine, order::Sort, query::Query,
@@ -14,8 +14,8 @@ const N_GONE: usize = 10;
 /// The matching peers, in display order.
 #[derive(Debug)]
 pub(super) struct Matches<'a> {
-    present: Vec<&'a Peer>,
-    gone: Vec<&'a GonePeer>,
+    present: Vec<&'a Row>,
+    gone: Vec<&'a Row>,
     /// Whether the gone peers precede the live ones. Those that have left yield to a failing host.
     pub(super) is_gone_first: bool,
     /// The number of gone peers that are shown by default.
@@ -29,28 +29,30 @@ pub(super) struct Matches<'a> {
 impl<'a> Matches<'a> {
     /// Filters and sorts the peers.
     pub(super) fn of(cx: &Context<'a>) -> Self {
-        let Context { document, extras, query, .. } = cx;
+        let Context { document, query, .. } = cx;
         let finds = |machine: Machine<'_>| {
             query.search.finds(&machine, cx.members.map(|it| it.kind(machine.node_id)))
         };
         let is_all = !query.search.is_on();
         let present = document.peers.iter();
-        let present = present.filter(|peer| is_all || finds(Machine::present(peer, extras)));
-        let mut present = query.sort.sorted(present, extras);
-        let is_failing =
-            |peer: &Peer| extras.services_of(peer).iter().any(|it| it.health == Health::Failing);
+        let present = present.filter(|peer| is_all || finds(Machine::of(peer)));
+        let mut present = query.sort.sorted(present);
+        let is_failing = |peer: &Row| peer.services().iter().any(|it| it.health == Health::Failing);
         // A phone's first screen has only a few rows.
         if query.sort == Sort::default() {
             present.sort_by_cached_key(|peer| !is_failing(peer));
         }
-        let gone = extras.absence.iter().flat_map(|absence| &absence.gone);
-        let mut gone: Vec<_> =
-            gone.filter(|peer| is_all || finds(Machine::gone(peer, extras))).collect();
+        let gone = document.gone().iter();
+        let mut gone: Vec<_> = gone.filter(|peer| is_all || finds(Machine::of(peer))).collect();
         // Graceful departures are least interesting, and come last. The times at which peers went
         // out of reach differ only by chance.
-        let age = |it: &GonePeer| if it.state == "out_of_reach" { 0.0 } else { it.gone_secs };
+        let age = |it: &Row| match it.state() {
+            Some(PeerState::OutOfReach) => 0.0,
+            _ => it.gone_secs.unwrap_or_default(),
+        };
+        let has_left = |it: &Row| it.state() == Some(PeerState::Left);
         gone.sort_by(|a, b| {
-            let by_state = (a.state == "left").cmp(&(b.state == "left"));
+            let by_state = has_left(a).cmp(&has_left(b));
             by_state.then(age(a).total_cmp(&age(b))).then_with(|| a.name.cmp(&b.name))
         });
         // Strangers that have come and gone are only counted, unless the reader asks for them.
@@ -79,12 +81,12 @@ impl<'a> Matches<'a> {
     }
 
     /// Returns the live peers on this page.
-    pub(super) fn present(&self) -> &[&'a Peer] {
+    pub(super) fn present(&self) -> &[&'a Row] {
         &self.present[self.first()..self.end()]
     }
 
     /// Returns the gone peers to show: lost ones before those that left, most recent first.
-    pub(super) fn gone(&self) -> &[&'a GonePeer] {
+    pub(super) fn gone(&self) -> &[&'a Row] {
         let n = if self.query.all_gone { self.n_gone() } else { self.gone_limit };
         &self.gone[..n.min(self.n_gone())]
     }

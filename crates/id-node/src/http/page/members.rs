@@ -79,11 +79,9 @@ impl Members {
 
     /// Returns the members, the expired and removed ones, and the live nodes that are none of these.
     fn rows<'a>(&'a self, cx: &Context<'a>) -> Vec<Row<'a>> {
-        let Context { document, extras, .. } = *cx;
-        let gone = extras.absence.iter().flat_map(|it| &it.gone);
-        let gone = gone.map(|it| (&*it.node_id, Machine::gone(it, extras)));
-        let live = document.peers.iter().map(|it| (&*it.node_id, Machine::present(it, extras)));
-        let machines: HashMap<_, _> = gone.chain(live).collect();
+        let document = cx.document;
+        let all = document.gone().iter().chain(&document.peers);
+        let machines: HashMap<_, _> = all.map(|it| (&*it.node_id, Machine::of(it))).collect();
         let members = self.roster.members(0).map(|(id, member)| {
             let (node_id, kind) = (id.to_string(), self.roster.role(id, self.now));
             let status = match (kind, machines.get(&*node_id)) {

@@ -3,7 +3,7 @@
 use std::{cmp::Ordering, fmt, net::IpAddr, str::FromStr};
 
 use id_proto::services::Health;
-use id_render::{Extras, Peer};
+use id_render::Row;
 
 use super::machine::name;
 
@@ -85,25 +85,25 @@ impl Column {
         }
     }
 
-    fn key(self, peer: &Peer, extras: &Extras) -> Option<Key> {
+    fn key(self, peer: &Row) -> Option<Key> {
         match self {
             Self::Name => name(peer.name.as_deref()).map(|name| natural(&name)),
-            Self::Address => extras.address_of(peer).map(address),
+            Self::Address => peer.address().map(address),
             // Peers that are up sort first.
-            Self::Status if peer.is_up(extras) => Some(Key::Text(String::new())),
-            Self::Status => Some(Key::Text(peer.presence(extras).into_owned())),
-            Self::Seen if peer.is_up(extras) => Some(Key::Number(0.0)),
+            Self::Status if peer.is_up() => Some(Key::Text(String::new())),
+            Self::Status => Some(Key::Text(peer.presence().into_owned())),
+            Self::Seen if peer.is_up() => Some(Key::Number(0.0)),
             Self::Seen => peer.age_secs.map(Key::Number),
             // Machines with a service that is not up sort first.
-            Self::Services => extras
-                .services_of(peer)
+            Self::Services => peer
+                .services()
                 .first()
                 .map(|worst| Key::Text(format!("{} {}", worst.health == Health::Up, worst.name))),
             Self::Version => peer.shown_version().map(natural),
-            Self::Tags => extras.tags_text(peer).map(Key::Text),
+            Self::Tags => peer.tags_text().map(Key::Text),
             Self::Node => Some(Key::Text(peer.node_id.clone())),
             Self::Blobs => peer.blob_count.map(|n_blobs| Key::Number(n_blobs as f64)),
-            Self::Path => peer.path.map(|path| Key::Text(path.to_owned())),
+            Self::Path => peer.path.map(|path| Key::Text(path.as_str().to_owned())),
             Self::Rtt => peer.rtt_ms.map(Key::Number),
             Self::From => peer.via.first().cloned().map(Key::Text),
         }
@@ -140,13 +140,9 @@ impl Sort {
     }
 
     /// Sorts the peers. Unknown values come last in both directions; the node id breaks ties.
-    pub(super) fn sorted<'a>(
-        self,
-        peers: impl IntoIterator<Item = &'a Peer>,
-        extras: &Extras,
-    ) -> Vec<&'a Peer> {
-        let keyed = peers.into_iter().map(|peer| (self.column.key(peer, extras), peer));
-        let mut keyed: Vec<(Option<Key>, &Peer)> = keyed.collect();
+    pub(super) fn sorted<'a>(self, peers: impl IntoIterator<Item = &'a Row>) -> Vec<&'a Row> {
+        let keyed = peers.into_iter().map(|peer| (self.column.key(peer), peer));
+        let mut keyed: Vec<(Option<Key>, &Row)> = keyed.collect();
         keyed.sort_by(|(a, peer), (b, other)| {
             self.known_first(a.as_ref(), b.as_ref()).then_with(|| peer.node_id.cmp(&other.node_id))
         });
@@ -219,7 +215,7 @@ mod tests {
 
     #[test]
     fn unknown_values_sort_last_in_both_directions() {
-        let (document, extras) = (samples::partial(), samples::extras());
+        let document = samples::detailed(samples::partial());
         for column in Column::ALL {
             let ascending = Sort { column, direction: Direction::Ascending };
             let descending = ascending.click(column);
@@ -227,11 +223,11 @@ mod tests {
             assert_eq!(descending.click(column), ascending);
             for sort in [ascending, descending] {
                 assert_eq!(sort.to_string().parse(), Ok(sort));
-                assert_eq!(sort.sorted(&document.peers, &extras).len(), document.peers.len());
+                assert_eq!(sort.sorted(&document.peers).len(), document.peers.len());
             }
         }
         let rtts = |sort: Sort| -> Vec<_> {
-            sort.sorted(&document.peers, &extras).iter().map(|peer| peer.rtt_ms).collect()
+            sort.sorted(&document.peers).iter().map(|peer| peer.rtt_ms).collect()
         };
         let (up, down) = (rtts(sort("rtt")), rtts(sort("-rtt")));
         assert!(up.first().unwrap().is_some() && up.last().unwrap().is_none(), "{up:?}");
@@ -242,11 +238,12 @@ mod tests {
     #[test]
     fn names_and_addresses_sort_naturally() {
         let template = samples::complete().peers.remove(0);
-        let peer = |(name, ip, n): (&str, &str, u32)| Peer {
+        let peer = |(name, ip, n): (&str, &str, u32)| Row {
             node_id: samples::id(n as usize),
             name: Some(name.to_owned()),
             addrs: Some(vec![format!("{ip}:1")]),
             dialled: Vec::new(),
+            ip: None,
             ..template.clone()
         };
         let peers = [
@@ -257,7 +254,7 @@ mod tests {
         ];
         let peers = peers.map(peer);
         let names = |sort: Sort| -> Vec<&str> {
-            let sorted = sort.sorted(&peers, &Extras::default());
+            let sorted = sort.sorted(&peers);
             sorted.iter().filter_map(|peer| peer.name.as_deref()).collect()
         };
         assert_eq!(names(Sort::default()), ["ash", "Web-9", "web-10", " "]);

@@ -28,15 +28,12 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    pub(super) fn of(Context { document, extras, .. }: &Context<'_>) -> Self {
-        let (peers, gone) =
-            (|| document.peers.iter(), || extras.absence.iter().flat_map(|it| &it.gone));
+    pub(super) fn of(Context { document, .. }: &Context<'_>) -> Self {
+        let all = || document.peers.iter().chain(document.gone());
         Self {
-            services: peers().any(|it| !extras.services_of(it).is_empty())
-                || gone().any(|it| !it.services().is_empty()),
-            tags: peers().any(|it| extras.tags_summary(it).is_some())
-                || gone().any(|it| it.tags_summary().is_some()),
-            blobs: peers().any(|it| it.blob_count > Some(0)),
+            services: all().any(|it| !it.services().is_empty()),
+            tags: all().any(|it| it.tags_summary().is_some()),
+            blobs: document.peers.iter().any(|it| it.blob_count > Some(0)),
         }
     }
 
@@ -83,7 +80,7 @@ pub(super) fn headings(names: &[&str]) -> Html {
 /// Renders the table of live peers, unless none matches.
 pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> Html {
     let rows = found.present().iter().map(|peer| {
-        let machine = Machine::present(peer, cx.extras);
+        let machine = Machine::of(peer);
         let is_duplicate = found.names.get(machine.name.as_deref()) > 1;
         row(&machine, columns, peer.node_id == cx.own, is_duplicate.then_some("duplicate"))
     });
@@ -96,9 +93,9 @@ pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -
 }
 
 /// Renders the table of gone peers, unless none matches.
-pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> Html {
+pub(super) fn gone(found: &Matches<'_>, columns: Columns) -> Html {
     let rows = found.gone().iter().map(|peer| {
-        let machine = Machine::gone(peer, cx.extras);
+        let machine = Machine::of(peer);
         let is_reused = found.names.get(machine.name.as_deref()) > 0;
         row(&machine, columns, false, is_reused.then_some("name reused"))
     });

@@ -105,10 +105,8 @@ mod tests {
 
     /// Returns the names of the matching sample peers, including the gone one.
     fn found(typed: &str) -> Vec<String> {
-        let (document, extras) = (samples::partial(), samples::extras());
-        let gone = &extras.absence.as_ref().unwrap().gone;
-        let present = document.peers.iter().map(|peer| Machine::present(peer, &extras));
-        let machines = present.chain(gone.iter().map(|peer| Machine::gone(peer, &extras)));
+        let document = samples::detailed(samples::partial());
+        let machines = document.peers.iter().chain(document.gone()).map(Machine::of);
         let found = machines.filter(|machine| Search::new(typed).finds(machine, None));
         found.map(|it| it.name.map_or_else(|| it.node_id[..4].to_owned(), Into::into)).collect()
     }

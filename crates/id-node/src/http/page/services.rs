@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use id_proto::services::{Health, Offer, ServiceName};
-use id_render::{Document, Extras, add_last_hosts, health_symbol, health_word, sanitize};
+use id_render::{Document, Row, add_last_hosts, health_symbol, health_word, sanitize};
 use maud::{Html, html};
 
 use super::{Context, machine::services_of, rows, search::Search};
@@ -40,24 +40,21 @@ struct Instance<'a> {
 
 impl<'a> Services<'a> {
     /// Collects the services of live and gone machines, as `id-cli services` lists them.
-    pub(super) fn of(document: &'a Document, extras: &'a Extras) -> Self {
+    pub(super) fn of(document: &'a Document) -> Self {
         if !document.header.network.private {
             return Self::default();
         }
-        let on = |node_id: &'a str, host: &'a Option<String>, offers: Vec<(Offer, bool)>| {
-            let host = host.as_deref();
+        let on = |peer: &'a Row, offers: Vec<(Offer, bool)>| {
+            let (node_id, host) = (&*peer.node_id, peer.name.as_deref());
             offers.into_iter().map(move |(Offer { name, port, health }, is_unchecked)| {
-                let health = if extras.is_unlisted(node_id) { Health::Unreachable } else { health };
+                let health = if peer.is_unlisted { Health::Unreachable } else { health };
                 (name, Instance { node_id, host, port, health, is_unchecked, error: None })
             })
         };
         let unmarked = |offers: Vec<Offer>| offers.into_iter().map(|it| (it, false)).collect();
-        let live =
-            document.peers.iter().flat_map(|it| on(&it.node_id, &it.name, services_of(it, extras)));
-        let gone = || extras.absence.iter().flat_map(|it| &it.gone);
-        let missing = gone().flat_map(|it| on(&it.node_id, &it.name, unmarked(it.services())));
-        let left = gone().flat_map(|it| on(&it.node_id, &it.name, unmarked(it.left_services())));
-        let mut all = live.chain(missing).collect();
+        let left = document.gone().iter().flat_map(|it| on(it, unmarked(it.left_services())));
+        let hosts = document.peers.iter().chain(document.gone());
+        let mut all = hosts.flat_map(|it| on(it, services_of(it))).collect();
         add_last_hosts(&mut all, left, |it| &it.0);
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
         for (name, instance) in all {

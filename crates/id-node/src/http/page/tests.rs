@@ -1,15 +1,19 @@
-use id_render::{GonePeer, Peer, samples};
+use id_render::{Row, samples};
 
 use super::*;
 
 const OWN_ID: &str = "unlisted";
 
 fn context(document: &Document) -> Context<'_> {
-    let mut extras = samples::extras();
-    extras.absence = None;
+    // A document without states gets the sample's tags.
+    let mut document = document.clone();
+    if document.gone.is_none() {
+        document = samples::detailed(document);
+        document.gone = None;
+        document.peers.iter_mut().for_each(|it| it.state = None);
+    }
     Context {
-        document,
-        extras: Box::leak(Box::new(extras)),
+        document: Box::leak(Box::new(document)),
         services: Box::leak(Box::default()),
         members: None,
         expectation: Expectation::Secret,
@@ -43,7 +47,7 @@ fn parse(query: &str) -> &'static Query {
 fn crowd(n_peers: usize) -> Document {
     let mut document = samples::complete();
     let peer = document.peers[0].clone();
-    let numbered = |n: usize| Peer {
+    let numbered = |n: usize| Row {
         node_id: format!("{n:064x}"),
         blob_count: Some(n as u64),
         name: None,
@@ -71,8 +75,8 @@ fn every_peer_has_a_row() {
 
 #[test]
 fn gone_table_comes_first_with_details() {
-    let (document, extras) = (samples::complete(), samples::extras());
-    let html = full(&Context { extras: &extras, ..context(&document) }).into_string();
+    let document = samples::detailed(samples::complete());
+    let html = full(&context(&document)).into_string();
     assert!(html.contains(">3 up, 1 gone<"), "{html}");
     assert_eq!(health(&html), "1 machine missing: cellar\u{fffd} (lost). ");
     let gone = &html[html.find("<table id=\"gone\"").unwrap()..];
@@ -84,20 +88,20 @@ fn gone_table_comes_first_with_details() {
 
 #[test]
 fn gone_table_is_truncated_by_default() {
-    let (document, mut extras) = (samples::complete(), samples::extras());
-    let absence = extras.absence.as_mut().unwrap();
-    let template = absence.gone.remove(0);
-    absence.gone = (0..40)
-        .map(|n: u32| GonePeer {
+    let mut document = samples::detailed(samples::complete());
+    let gone = document.gone.as_mut().unwrap();
+    let template = gone.remove(0);
+    *gone = (0..40)
+        .map(|n: u32| Row {
             node_id: samples::id(n as usize),
             name: Some(format!("gone-{n}.")),
-            state: if n == 0 { "left" } else { "lost" },
-            gone_secs: n.into(),
+            state: Some(Some(if n == 0 { PeerState::Left } else { PeerState::Lost })),
+            gone_secs: Some(n.into()),
             ..template.clone()
         })
         .collect();
     let page = |query| {
-        let context = Context { extras: &extras, query: parse(query), ..context(&document) };
+        let context = Context { query: parse(query), ..context(&document) };
         part(&context).into_string()
     };
     let few = page("");
@@ -170,21 +174,24 @@ fn all_is_not_well_without_a_working_hub() {
 
 #[test]
 fn services_are_counted_with_those_of_missing_hosts() {
-    let (mut document, mut extras) = (crowd(1), samples::extras());
+    let mut document = samples::detailed(crowd(1));
     document.header.network.private = true;
-    let gone = &mut extras.absence.as_mut().unwrap().gone;
-    gone[0].tags =
-        [("svc.web", "up"), ("svc.web.port", "80")].map(|(k, v)| (k.into(), v.into())).into();
-    gone.push(GonePeer { node_id: samples::id(7), state: "left", ..gone[0].clone() });
-    let services = &Services::of(&document, &extras);
+    let gone = document.gone.as_mut().unwrap();
+    gone[0].tags = Some(Some(samples::tags(&[("svc.web", "up"), ("svc.web.port", "80")])));
+    gone.push(Row {
+        node_id: samples::id(7),
+        state: Some(Some(PeerState::Left)),
+        ..gone[0].clone()
+    });
+    let services = &Services::of(&document);
     let page = |query| {
-        let cx = Context { extras: &extras, services, query: parse(query), ..context(&document) };
+        let cx = Context { services, query: parse(query), ..context(&document) };
         part(&cx).into_string()
     };
     assert!(health(&page("")).ends_with("(lost). 1 service down: ○ web 0/1 up. "));
     assert!(!page("").contains("svc."));
     let html = page("view=services");
-    let host = &extras.absence.as_ref().unwrap().gone[0].node_id;
+    let host = &document.gone()[0].node_id;
     let command = format!(">id-cli forward 10080 web --on {host}<");
     assert!(html.contains(">0 of 1<") && html.contains(&command), "{html}");
     assert!(page("view=services&q=redis").contains("No services match"));
@@ -231,11 +238,10 @@ fn duplicate_names_are_marked() {
 
 #[test]
 fn gone_peer_with_reused_name_is_marked() {
-    let (mut document, extras) = (crowd(1), samples::extras());
-    let page =
-        |document: &Document| part(&Context { extras: &extras, ..context(document) }).into_string();
+    let mut document = samples::detailed(crowd(1));
+    let page = |document: &Document| part(&context(document)).into_string();
     assert_eq!(count(&page(&document), "<mark>"), 0);
-    document.peers[0].name.clone_from(&extras.absence.as_ref().unwrap().gone[0].name);
+    document.peers[0].name = document.gone()[0].name.clone();
     let html = page(&document);
     assert_eq!((count(&html, "<mark>"), count(&html, "<mark>name reused")), (1, 1), "{html}");
 }
@@ -304,52 +310,53 @@ fn own_node_is_marked_and_in_the_title() {
 
 #[test]
 fn details_show_all_addresses_and_tags_as_text() {
-    let (document, mut extras) = (samples::complete(), samples::extras());
-    let gone = &mut extras.absence.as_mut().unwrap().gone[0];
-    gone.tags.insert("note".to_owned(), format!("<script>{}", "x".repeat(500)));
+    let mut document = samples::detailed(samples::complete());
+    let gone = &mut document.gone.as_mut().unwrap()[0];
+    gone.tags = Some(Some(samples::tags(&[("note", &format!("<script>{}", "x".repeat(500)))])));
     let gone = gone.clone();
-    let cx = Context { extras: &extras, ..context(&document) };
+    let cx = context(&document);
     assert!(full(&cx).into_string().contains(&format!("href=\"/peers/node/{}\"", gone.node_id)));
     let html = details::page(&cx, &gone.node_id, &[]).into_string();
     assert!(html.contains(&format!("&lt;script&gt;{}", "x".repeat(500))), "{html}");
-    assert!(gone.addrs.iter().all(|it| html.contains(&format!("<code>{it}</code>"))), "{html}");
+    assert!(
+        gone.addrs.unwrap().iter().all(|it| html.contains(&format!("<code>{it}</code>"))),
+        "{html}"
+    );
     assert!(details::page(&cx, "00", &[]).into_string().contains("no such machine"));
 }
 
 /// Returns a private network of one live peer, and a gone one in `state` that has offered `web`.
-fn with_gone_host(state: &'static str) -> (Document, Extras) {
-    let (mut document, mut extras) = (crowd(1), samples::extras());
+fn with_gone_host(state: &str) -> Document {
+    let mut document = samples::detailed(crowd(1));
     document.header.network.private = true;
-    let gone = &mut extras.absence.as_mut().unwrap().gone[0];
-    (gone.state, gone.name) = (state, Some("attic".to_owned()));
-    gone.tags =
-        [("svc.web", "up"), ("svc.web.port", "80")].map(|(k, v)| (k.into(), v.into())).into();
-    (document, extras)
+    let gone = &mut document.gone.as_mut().unwrap()[0];
+    (gone.state, gone.name) = (Some(PeerState::from_name(state)), Some("attic".to_owned()));
+    gone.tags = Some(Some(samples::tags(&[("svc.web", "up"), ("svc.web.port", "80")])));
+    document
 }
 
 #[test]
 fn service_whose_last_host_has_left_is_down() {
-    let (document, extras) = with_gone_host("left");
-    let services = &Services::of(&document, &extras);
-    let html = part(&Context { extras: &extras, services, ..context(&document) }).into_string();
+    let document = with_gone_host("left");
+    let services = &Services::of(&document);
+    let html = part(&Context { services, ..context(&document) }).into_string();
     assert_eq!(health(&html), "1 service down: ○ web 0/1 up. ");
     assert!(html.contains("<title>✕"), "{html}");
 }
 
 #[test]
 fn member_of_unknown_state_is_shown_as_gone() {
-    let (document, extras) = with_gone_host(crate::http::expectation::ABSENT);
-    let html = part(&Context { extras: &extras, ..context(&document) }).into_string();
+    let document = with_gone_host("unknown");
+    let html = part(&context(&document)).into_string();
     assert!(html.contains(">gone</td>") && !html.contains("absent"), "{html}");
 }
 
 #[test]
 fn cut_off_node_calls_nothing_down() {
-    let (document, extras) = with_gone_host("out_of_reach");
-    let (services, mut standing) =
-        (&Services::of(&document, &extras), standing("isolated").clone());
+    let document = with_gone_host("out_of_reach");
+    let (services, mut standing) = (&Services::of(&document), standing("isolated").clone());
     standing.advice = Some("run `id-cli doctor`".into());
-    let cx = Context { extras: &extras, services, standing: &standing, ..context(&document) };
+    let cx = Context { services, standing: &standing, ..context(&document) };
     let html = part(&cx).into_string();
     assert_eq!(
         health(&html),
@@ -363,11 +370,11 @@ fn cut_off_node_calls_nothing_down() {
 #[test]
 fn intermittent_machine_and_its_services_are_not_missed() {
     for state in ["lost", "left"] {
-        let (document, mut extras) = with_gone_host(state);
-        let tags = &mut extras.absence.as_mut().unwrap().gone[0].tags;
+        let mut document = with_gone_host(state);
+        let tags = document.gone.as_mut().unwrap()[0].tags.as_mut().unwrap().as_mut().unwrap();
         tags.insert("intermittent".into(), "true".into());
-        let services = &Services::of(&document, &extras);
-        let html = part(&Context { extras: &extras, services, ..context(&document) }).into_string();
+        let services = &Services::of(&document);
+        let html = part(&Context { services, ..context(&document) }).into_string();
         assert_eq!(health(&html), "All is well: 1 machine up.");
         assert!(html.contains("attic") && !html.contains("<title>✕"), "{html}");
     }
@@ -375,8 +382,8 @@ fn intermittent_machine_and_its_services_are_not_missed() {
 
 #[test]
 fn gone_strangers_are_only_counted() {
-    let (document, extras) = (crowd(2), samples::extras());
-    let cx = Context { extras: &extras, expectation: Expectation::Public, ..context(&document) };
+    let document = samples::detailed(crowd(2));
+    let cx = Context { expectation: Expectation::Public, ..context(&document) };
     let page = |query| part(&Context { query: parse(query), ..cx }).into_string();
     let html = page("");
     assert_eq!(health(&html), "All is well: 2 machines up.");

@@ -22,7 +22,7 @@ use super::{
     reading::{self, Noted},
 };
 use crate::{exit::CliError, stderr};
-use id_render::{Document, Header, Peer, json};
+use id_render::{Document, Header, Row, json};
 
 /// How long to wait for the lock. A forked process holds an inherited lock until it calls exec.
 /// Origin: a guess; that takes a millisecond.
@@ -91,7 +91,8 @@ impl Journal {
             return Ok(());
         }
         let seeds = frame.seeds.iter().map(PublicKey::to_string).collect();
-        let resume = ResumeInfo { seeds, max_peers: frame.max_peers };
+        let (header, resume) =
+            (header.clone(), Some(ResumeInfo { seeds, max_peers: frame.max_peers }));
         let mut first = Vec::new();
         json::line(&VersionLine { r#type: "version", header, resume }, &mut first)?;
         self.append(&first)
@@ -110,7 +111,7 @@ impl Journal {
         let has_answered = matches!(event, CrawlEvent::Answered { .. });
         self.n_unnoted += usize::from(has_answered && answer.is_none());
         let Some(known) = crawl.peer(peer) else { return Ok(()) };
-        let known = Peer::crawled(&known);
+        let known = Row::crawled(&known);
         self.note(&known, answer.as_ref(), |id| crawl.announcement(id))
             .map_err(|error| self.cant_write(&error))
     }
@@ -144,14 +145,14 @@ impl Journal {
 
     fn note<'a>(
         &mut self,
-        peer: &Peer,
+        peer: &Row,
         answer: Option<&Answer>,
         announcement: impl Fn(&PublicKey) -> Option<&'a SignedAnnouncement>,
     ) -> io::Result<()> {
         let mut draft = Draft::default();
         let answer = answer.map(|it| self.answer(it, announcement, &mut draft)).transpose()?;
         let n_before = draft.lines.len();
-        draft.line(&PeerLine { r#type: "peer", peer, answer })?;
+        draft.line(&PeerLine { r#type: "peer", peer: peer.clone().brief(), answer })?;
         let line_len = (draft.lines.len() - n_before) as u64;
         if line_len > MAX_LINE_LEN || !self.append_if_there_is_room(&draft.lines)? {
             self.n_unnoted += 1;

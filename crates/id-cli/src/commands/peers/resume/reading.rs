@@ -9,18 +9,19 @@ use std::{
 
 use encoding_rs::{Encoding, UTF_8};
 use id_client::{
-    Answer, Named, Past, PathKind, RejectReason, Route, Use,
+    Answer, Named, Past, PathKind, PeerStatus, RejectReason, Route, Use,
     id_proto::{
         SignedAnnouncement, TagSet, UnverifiedAnnouncement,
         iroh_base::PublicKey,
         limits::{MAX_CLOCK_SKEW, MAX_SIGNED_LEN},
     },
 };
+use id_render::check_version;
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
-    AnnouncementLine, AnswerInfo, AnsweredLine, Frame, MAX_FILE_LEN, MAX_LINE_LEN, Rank,
-    ResumeInfo, rank,
+    AnnouncementLine, AnswerInfo, Frame, MAX_FILE_LEN, MAX_LINE_LEN, PeerLine, Rank, VersionLine,
+    rank,
 };
 
 /// The prefix of every journal.
@@ -46,23 +47,6 @@ pub(super) struct Noted {
 #[derive(Deserialize)]
 struct Kind {
     r#type: String,
-}
-
-/// The version in the first line, parsed before the rest.
-#[derive(Deserialize)]
-struct Version {
-    format_version: String,
-}
-
-#[derive(Deserialize)]
-struct First {
-    network: NetworkName,
-    resume: Option<ResumeInfo>,
-}
-
-#[derive(Deserialize)]
-struct NetworkName {
-    tag: String,
 }
 
 /// Reads a journal, and checks that it matches `frame`.
@@ -125,15 +109,12 @@ fn next_line(file: &mut impl BufRead) -> io::Result<Vec<u8>> {
 }
 
 fn check_first(line: &[u8], frame: &Frame) -> Result<(), String> {
-    let Version { format_version } = parse(line)?;
-    if format_version.split('.').next() != Some("1") {
-        return Err(format!("unsupported format_version {format_version}: expected 1.x"));
-    }
-    let First { network, resume } = parse(line)?;
+    check_version(line).map_err(invalid)??;
+    let VersionLine { header, resume, .. } = parse(line)?;
     let Some(resume) = resume else {
         return Err(NOT_OURS.to_owned());
     };
-    let own_tag = frame.network_tag.to_string();
+    let (network, own_tag) = (header.network, frame.network_tag.to_string());
     if network.tag != own_tag {
         return Err(format!("it belongs to network {}, not {own_tag}", network.tag));
     }
@@ -183,15 +164,15 @@ impl Noted {
         Ok(())
     }
 
-    fn recall(&mut self, line: AnsweredLine) -> Result<(), String> {
+    fn recall(&mut self, PeerLine { peer: line, answer, .. }: PeerLine) -> Result<(), String> {
         let peer: PublicKey = line.node_id.parse().map_err(|_| "invalid node_id".to_owned())?;
         self.peers.insert(line.node_id);
-        let usage = match line.status.as_str() {
-            "answered" => Use::InsteadOfAsking,
-            "failed" => Use::WithItsFailure,
-            _ => return Ok(()),
+        let usage = match line.status {
+            PeerStatus::Answered => Use::InsteadOfAsking,
+            PeerStatus::Failed => Use::WithItsFailure,
+            PeerStatus::NotAsked => return Ok(()),
         };
-        let Some(AnswerInfo { at_secs, named, left_out }) = line.answer else { return Ok(()) };
+        let Some(AnswerInfo { at_secs, named, left_out }) = answer else { return Ok(()) };
         let named = named.into_iter().map(|(number, age, verified_age)| {
             let author = self.authors.get(number as usize);
             Ok(Named {
@@ -200,17 +181,18 @@ impl Noted {
                 verified_age: verified_age.map(Duration::from_millis),
             })
         });
-        let reason = |(name, n): (&String, &u32)| {
-            let reason = RejectReason::ALL.iter().find(|reason| reason.as_str() == name)?;
-            Some((*reason, u64::from(*n)))
-        };
+        // A crawl adds these counts up.
+        if line.rejected.values().any(|n| *n > u32::MAX.into()) {
+            return Err("invalid line: too many rejected entries".to_owned());
+        }
+        let count = |reason: &RejectReason| Some((*reason, *line.rejected.get(reason.as_str())?));
         let answer = Answer {
             peer,
             at_unix_secs: at_secs,
-            route: route(line.path.as_deref(), line.rtt_ms),
+            route: route(line.path, line.rtt_ms),
             named: named.collect::<Result<_, String>>()?,
             n_left_out: left_out.into(),
-            rejected: line.rejected.iter().filter_map(reason).collect(),
+            rejected: RejectReason::ALL.iter().filter_map(count).collect(),
         };
         self.past.keep(Arc::new(answer), usage);
         Ok(())
@@ -218,7 +200,11 @@ impl Noted {
 }
 
 fn parse<T: DeserializeOwned>(line: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(line).map_err(|error| format!("invalid line: {error}"))
+    serde_json::from_slice(line).map_err(invalid)
+}
+
+fn invalid(error: serde_json::Error) -> String {
+    format!("invalid line: {error}")
 }
 
 fn verified(hex: &str) -> Result<SignedAnnouncement, String> {
@@ -238,8 +224,7 @@ fn unhex(hex: &str) -> Option<Vec<u8>> {
     fits.then(|| hex.as_bytes().chunks(2).map(byte).collect()).flatten()
 }
 
-fn route(path: Option<&str>, rtt_ms: Option<f64>) -> Option<Route> {
-    let path = [PathKind::Direct, PathKind::Relay].into_iter().find(|p| Some(p.as_str()) == path);
+fn route(path: Option<PathKind>, rtt_ms: Option<f64>) -> Option<Route> {
     let rtt = Duration::try_from_secs_f64(rtt_ms? / 1e3).ok()?;
     Some(Route { path: path?, rtt })
 }

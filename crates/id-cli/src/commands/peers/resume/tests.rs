@@ -87,9 +87,9 @@ fn said(document: &Document) -> Value {
         // Some seconds may have passed.
         assert!(peer["age_secs"].as_f64().unwrap_or(0.0) < 60.0, "{peer}");
         peer["age_secs"] = Value::Null;
-        peer["dialled"] = Value::Null;
+        (peer["dialled"], peer["ip"]) = (Value::Null, Value::Null);
     }
-    said["edges"] = document.edges().collect();
+    said["edge_ages_secs"] = Value::Null;
     said
 }
 
@@ -359,6 +359,10 @@ fn largest_numbers_in_a_file_overflow_nothing() {
     let too_large = extreme.iter().map(|line| line.replace("4294967295", "4294967296"));
     write(&path, &too_large.collect::<Vec<_>>());
     assert!(refusal(&path, &frame(&network)).contains("invalid line"));
+    let too_many =
+        extreme.iter().map(|it| it.replace("malformed\":4294967295", "malformed\":4294967296"));
+    write(&path, &too_many.collect::<Vec<_>>());
+    assert!(refusal(&path, &frame(&network)).contains("too many rejected entries"));
 }
 
 fn hex(bytes: &[u8]) -> String {
