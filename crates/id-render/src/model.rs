@@ -208,8 +208,7 @@ impl Document {
         limits: &Limits,
         duration: Duration,
     ) -> Self {
-        let rows = list.peers.iter().map(Row::of).collect();
-        let mut document = Self::of_rows(header, rows, node, limits, duration);
+        let mut document = Self::of_peers(header, &list.peers, node, limits, duration);
         document.set_gone(&list.gone);
         document.set_omitted(list.n_omitted);
         document.apply_verdict(&list.verdict);
@@ -218,14 +217,15 @@ impl Document {
 
     /// Builds a document from the present peers of `node`, as a crawl of depth 0 finds them. If they
     /// exceed the limit, the node itself is kept.
-    pub fn of_rows(
+    pub fn of_peers(
         header: Header,
-        mut rows: Vec<Row>,
+        peers: &[Peer],
         node: &PublicKey,
         limits: &Limits,
         duration: Duration,
     ) -> Self {
         let (node, max_peers) = (node.to_string(), limits.max_peers.get());
+        let mut rows: Vec<_> = peers.iter().map(Row::of).collect();
         rows.sort_by(|a, b| (a.node_id != node, &a.node_id).cmp(&(b.node_id != node, &b.node_id)));
         rows.dedup_by(|a, b| a.node_id == b.node_id);
         let stopped_by = (rows.len() > max_peers).then_some(StopReason::MaxPeers);
@@ -236,9 +236,8 @@ impl Document {
         for row in &mut rows {
             if row.node_id == node {
                 (row.status, row.attempts, row.depth) = (PeerStatus::Answered, 1, Some(0));
-                (row.via, row.told) = (Vec::new(), Some(Told { n_peers, alone: Some(alone) }));
+                row.told = Some(Told { n_peers, alone: Some(alone) });
             } else {
-                (row.status, row.error) = (PeerStatus::NotAsked, None);
                 (row.via, row.depth) = (vec![node.clone()], Some(1));
             }
         }
@@ -491,8 +490,7 @@ mod tests {
             let max_peers = NonZeroUsize::new(max_peers).unwrap();
             let limits = Limits { max_peers, max_edges: 10, ..Limits::default() };
             let header = Header::new(Tool::default(), &Network::public(), UNIX_EPOCH);
-            let rows = peers.iter().map(Row::of).collect();
-            Document::of_rows(header, rows, &peers[2].id, &limits, Duration::ZERO)
+            Document::of_peers(header, &peers, &peers[2].id, &limits, Duration::ZERO)
         };
         let (all, two) = (listed(3), listed(2));
         assert_eq!((all.crawl.complete, all.summary.answered, all.summary.not_asked), (true, 1, 2));
