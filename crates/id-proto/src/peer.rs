@@ -5,6 +5,7 @@ mod json;
 mod tags;
 
 use std::{
+    fmt,
     net::IpAddr,
     ops::Deref,
     sync::Arc,
@@ -21,7 +22,7 @@ use crate::{PeerEntry, PeerState, SignedAnnouncement, StatedPeer, services::Offe
 /// It dereferences to its announcement, which has fields such as `node_id` and `name`. The peer has
 /// signed these and its tags; its state and the times are the node's claims. Sanitize its texts
 /// before printing.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Peer {
     /// The peer's id.
     pub id: PublicKey,
@@ -168,6 +169,17 @@ impl Peer {
 impl From<PeerEntry<SignedAnnouncement>> for Peer {
     fn from(entry: PeerEntry<SignedAnnouncement>) -> Self {
         Self::new(entry.announcement).with_ages(Some(entry.age), entry.verified_age)
+    }
+}
+
+impl fmt::Debug for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peer")
+            .field("id", &self.id)
+            .field("state", &self.state)
+            .field("announcement", self.announcement())
+            .field("gone_since", &self.gone_since)
+            .finish_non_exhaustive()
     }
 }
 

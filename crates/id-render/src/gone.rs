@@ -43,6 +43,13 @@ impl Document {
     }
 }
 
+/// Returns the state of a gone or revoked peer among a node's suspected and gone ones.
+pub fn how_gone(stated: &[Peer], node_id: &str) -> Option<&'static str> {
+    let id = node_id.parse().ok()?;
+    let state = stated.iter().find(|it| it.id == id)?.state;
+    (!state.is_present() && state != PeerState::Replaced).then(|| state.as_str())
+}
+
 fn is_former(state: PeerState) -> bool {
     matches!(state, PeerState::Replaced | PeerState::Revoked)
 }
@@ -135,5 +142,7 @@ mod tests {
         let states = |rows: &[Row]| rows.iter().filter_map(Row::state).collect::<Vec<_>>();
         assert_eq!(states(document.gone()), [PeerState::Left]);
         assert_eq!(states(&document.former), [PeerState::Revoked]);
+        let how = [1, 3, 4].map(|at| how_gone(&stated, &stated[at].id.to_string()));
+        assert_eq!(how, [None, Some("revoked"), Some("left")]);
     }
 }

@@ -38,6 +38,7 @@ pub mod samples;
 
 #[doc(hidden)]
 pub use event_tags::EventTags;
+pub use gone::how_gone;
 pub use handed::Handed;
 pub use model::{Document, Header, Tool};
 pub use presence::PresenceCounts;

@@ -25,13 +25,6 @@ pub(super) async fn absence(client: Client, node: EndpointAddr) -> Result<Vec<Pe
     Ok(states.into_iter().map(|it| Peer::stated(it, now)).collect())
 }
 
-/// Returns the state of a gone or revoked peer among a node's suspected and gone ones.
-pub(crate) fn how_gone(stated: &[Peer], node_id: &str) -> Option<&'static str> {
-    let id = node_id.parse().ok()?;
-    let state = stated.iter().find(|it| it.id == id)?.state;
-    (!state.is_present() && state != PeerState::Replaced).then(|| state.as_str())
-}
-
 /// Returns the message that explains why a node's peer list is incomplete. Returns `None` if the
 /// list is complete, or if no list was received.
 pub(super) fn incomplete(verdict: &Verdict) -> Option<String> {

@@ -5,10 +5,11 @@ use id_client::{
     StandingState, StartNode, Verdict,
     id_proto::{Peer, PeerState, iroh_base::PublicKey},
 };
+use id_render::how_gone;
 
 use crate::{
     commands::{
-        node_state::{TableWait, absence, how_gone},
+        node_state::{TableWait, absence},
         operator::{Operator, Secrets},
     },
     exit::Exit,
