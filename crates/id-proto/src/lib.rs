@@ -87,7 +87,7 @@ pub use names::{
 pub use network::{DEFAULT_SECRET, DEFAULT_TOPIC, MembershipProof, Network, NetworkTag};
 #[cfg(feature = "service")]
 pub use paths::{PathsRequest, PeerPath, PeerRoute, RoutesRequest};
-pub use peer::Peer;
+pub use peer::{Peer, PeerTags};
 #[doc(hidden)]
 pub use portable::take_portably;
 pub use query::{

@@ -9,14 +9,14 @@ use std::{
 use anyhow::{Context, Result};
 use id_client::{
     AddressPolicy, AskError, FailKind, Hubs, StandingState, StartNode, StopReason, Verdict,
-    id_proto::{PeerEntry, SignedAnnouncement, Source, iroh_base::EndpointAddr},
+    id_proto::{Peer, PeerEntry, SignedAnnouncement, Source, iroh_base::EndpointAddr},
 };
 use id_node::{NodeConfig, Observer, endpoint::Relay};
 use tokio::time::{Instant, interval, sleep_until, timeout};
 
 use super::{Outcome, Search, Silence};
 use id_discovery::{DhtBootstrap, daemon::HostConfig};
-use id_render::{Absence, Document, Extras, Header, model::Heard};
+use id_render::{Document, Header};
 
 use crate::{commands::node_state::absence, exit::CliError, stderr};
 
@@ -71,29 +71,25 @@ impl Search<'_> {
             _ => Verdict::Complete,
         };
         let n_omitted = first.as_ref().map_or(0, |(node, _)| node.n_omitted());
-        let heard =
-            Heard { entries, stopped_by, duration: started.elapsed(), limits: &settings.limits };
-        let mut document = Document::of_gossip(header, &heard);
-        let mut extras =
-            Extras::of_announcements(heard.entries.iter().map(|entry| &entry.announcement));
+        let mut document =
+            Document::of_gossip(header, &entries, stopped_by, &settings.limits, started.elapsed());
         // The listener joined after earlier departures were broadcast, so query a node for them.
         let time_left = settings.limits.timeout.saturating_sub(started.elapsed());
         let absence = match &first {
             Some((node, addr)) => self.absence_at(node, addr, time_left).await,
-            None => Ok(Absence::default()),
+            None => Ok(Vec::new()),
         };
         if let (Verdict::Complete, Err(error)) = (&verdict, &absence) {
             verdict = Verdict::Truncated(error.clone());
         }
-        extras.absence = Some(absence.unwrap_or_default().beside(&document));
-        extras.choose_ips(&document, &BTreeMap::new());
-        extras.n_omitted = n_omitted;
-        extras.apply_verdict(&mut document, &verdict);
-        let found = heard.entries.into_iter().map(|entry| entry.announcement).collect();
+        document.set_states(&absence.unwrap_or_default());
+        document.choose_ips(&BTreeMap::new());
+        document.set_omitted(n_omitted);
+        document.apply_verdict(&verdict);
+        let found = entries.into_iter().map(|entry| entry.announcement).collect();
         let silence = self.silence;
         Ok(Outcome {
             document,
-            extras,
             stopped_by,
             verdict,
             found,
@@ -111,13 +107,14 @@ impl Search<'_> {
         node: &StartNode,
         addr: &EndpointAddr,
         time: Duration,
-    ) -> Result<Absence, AskError> {
+    ) -> Result<Vec<Peer>, AskError> {
         let Some(session) = node.session() else {
             let asked = timeout(REDIAL_TIMEOUT, absence(self.client.clone(), addr.clone())).await;
             return Ok(asked.ok().and_then(Result::ok).unwrap_or_default());
         };
         let states = self.client.clone().with_timeout(time).states_over(session).await?;
-        Ok(Absence::of(states.into_iter().flatten(), SystemTime::now()))
+        let now = SystemTime::now();
+        Ok(states.into_iter().flatten().map(|it| Peer::stated(it, now)).collect())
     }
 
     /// Listens until the table settles, and continues while the listener or the node that sent its
