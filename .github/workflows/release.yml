@@ -1,5 +1,5 @@
 # A version tag runs both tiers of checks, builds a release, and publishes it if all of that passes.
-# A manual run publishes nothing. See "Making a release" in CONTRIBUTING.md.
+# A manual run publishes nothing. See "Making a release" in packaging/README.md.
 name: Release
 
 on:

@@ -85,9 +85,12 @@ const BANS: &[Ban] = &[
             "crates/id-proto/src",
             "crates/id-client/src",
             "crates/id-discovery/src",
+            "crates/id-settings/src",
+            "crates/id-streams/src",
+            "crates/id-terminal/src",
             "crates/id-node/src",
         ],
-        except: &["crates/id-discovery/src/testing.rs", "crates/id-node/src/endpoint.rs"],
+        except: &["crates/id-discovery/src/testing.rs", "crates/id-discovery/src/api/endpoint.rs"],
         words: &["Endpoint::builder", "Endpoint::bind"],
     },
     Ban {
@@ -122,6 +125,9 @@ const BANS: &[Ban] = &[
             "crates/id-client/src",
             "crates/id-render/src",
             "crates/id-discovery/src",
+            "crates/id-settings/src",
+            "crates/id-streams/src",
+            "crates/id-terminal/src",
             "crates/id-node/src",
         ],
         except: &[],
@@ -176,11 +182,11 @@ const DEPENDENCY_BANS: &[DependencyBan] = &[
         banned: &["id-node", "id-cli", "axum", "clap", "comfy-table"],
     },
     DependencyBan {
-        rule: "id-cli contains no server of the daemon",
+        rule: "id-cli contains neither the daemon nor its servers",
         package: "id-cli",
         features: &["--all-features"],
         // Only the server of iroh-relay needs the last one.
-        banned: &["axum", "maud", "sd-notify", "tokio-rustls-acme"],
+        banned: &["id-node", "axum", "maud", "sd-notify", "tokio-rustls-acme"],
     },
     DependencyBan {
         rule: "no program that is shipped counts its allocations for the fuzzer",

@@ -25,7 +25,7 @@ use std::{ffi::OsString, path::PathBuf};
 
 use clap::{Arg, ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-use id_node::settings::heed_no_empty_variable;
+use id_settings::heed_no_empty_variable;
 
 #[cfg(feature = "blobs")]
 pub(crate) use self::blobs::{
@@ -65,7 +65,7 @@ Examples:
 
 /// Lists, queries and crawls id nodes.
 #[derive(Debug, Parser)]
-#[command(name = "id-cli", version = id_node::VERSION, after_long_help = AFTER_HELP)]
+#[command(name = "id-cli", version = id_settings::VERSION, after_long_help = AFTER_HELP)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) invocation: Invocation,

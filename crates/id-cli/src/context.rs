@@ -11,11 +11,12 @@ use id_client::{
     id_proto::{Network, iroh_base::SecretKey},
     iroh::{Endpoint, EndpointAddr},
 };
-use id_node::endpoint::{EndpointOptions, bind_beside};
-use tokio::time::timeout;
-
-use id_discovery::daemon::checkup::LanLookup;
+use id_discovery::daemon::{
+    checkup::LanLookup,
+    endpoint::{EndpointOptions, bind_beside},
+};
 use id_render::Document;
+use tokio::time::timeout;
 
 use crate::{
     environment::variable, interrupt::Interrupts, known::Known, local_node::LocalNode,
@@ -166,7 +167,7 @@ impl CommandContext {
             |it: &&EndpointAddr| it.ip_addrs().next().is_none() && it.relay_urls().count() != 1;
         let ids: Vec<_> = nodes.iter().filter(is_bare).map(|it| it.id).collect();
         let avoids_dht = || {
-            let node = self.local().data_dir().and_then(id_node::settings::running);
+            let node = self.local().data_dir().and_then(id_settings::running);
             node.is_some_and(|it| it.no_dht == Some(true) || it.dht_bootstrap.is_some())
         };
         if ids.is_empty() || network.is_private() || avoids_dht() {
@@ -176,7 +177,7 @@ impl CommandContext {
         let Some(bound) = bound.iter_mut().find(|it| it.endpoint.id() == endpoint.id()) else {
             return;
         };
-        let is_public = |it: &Spec| it.relay.servers == id_node::endpoint::Relay::Default;
+        let is_public = |it: &Spec| it.relay.servers == id_discovery::Relay::Default;
         if !bound.kept.as_ref().is_some_and(is_public) {
             return;
         }

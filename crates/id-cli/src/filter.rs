@@ -54,7 +54,7 @@ impl Only {
 /// The conditions that a peer must meet to be printed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PeerFilter {
-    /// Any of these, unless empty.
+    /// A peer must have one of these states. An empty list accepts every peer.
     pub(crate) status: Vec<Only>,
     /// All of these.
     pub(crate) tags: Vec<TagFilter>,

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use id_node::output_queue::STALL_TIMEOUT;
+use id_terminal::STALL_TIMEOUT;
 use tokio::{sync::watch, task::AbortHandle, time::timeout};
 
 use crate::exit::Exit;

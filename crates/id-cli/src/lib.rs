@@ -14,7 +14,6 @@ mod doctor;
 mod environment;
 mod exit;
 mod filter;
-mod http;
 mod interrupt;
 mod known;
 mod local_node;

@@ -18,20 +18,19 @@ use id_client::{
     local,
 };
 use id_discovery::{
-    DataDirError,
+    DataDirError, Relay,
     daemon::{
-        Roster,
+        Roster, beacon,
         data_dir::{
             RuntimeFileError, SecretHistory, keyring, operator_key, pending_enrolment, roster,
             secret_history,
         },
+        endpoint::saved_token,
         read_secret,
     },
 };
-use id_node::{
-    beacon,
-    endpoint::{Relay, saved_token},
-    settings::{running, running_accepted_secret},
+use id_settings::{
+    running, running_accepted_secret,
     system_service::{self, ROOT, hidden_data_dir},
 };
 

@@ -8,7 +8,7 @@ use std::{
 
 use clap::ValueEnum;
 use id_client::{CrawlEvent, id_proto::iroh_base::PublicKey};
-use id_node::terminal::takes_escapes;
+use id_terminal::takes_escapes;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::stderr;

@@ -6,11 +6,14 @@ use id_client::{
     id_proto::{Network, hub::Hub, iroh_base::PublicKey},
     iroh::{Endpoint, endpoint::BindError},
 };
-use id_discovery::daemon::data_dir;
-use id_node::{
-    endpoint::{self, EndpointOptions, Hubs, Relay},
-    settings::Settings,
+use id_discovery::{
+    Hubs, Relay,
+    daemon::{
+        data_dir,
+        endpoint::{self, EndpointOptions},
+    },
 };
+use id_settings::Settings;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Relays {

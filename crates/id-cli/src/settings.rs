@@ -29,8 +29,10 @@ use id_client::{
         iroh_base::{EndpointAddr, PublicKey, SecretKey},
     },
 };
-use id_discovery::daemon::{at_relays, read_secret, text::seen};
-use id_node::endpoint::Relay;
+use id_discovery::{
+    Relay,
+    daemon::{at_relays, read_secret, text::seen},
+};
 
 pub(crate) use crate::environment::variable;
 use crate::{

@@ -1,8 +1,8 @@
 //! This machine's node, for a user who may not read its secret.
 
 use id_client::{AskError, Client, iroh::EndpointAddr};
-use id_node::system_service::ROOT;
 use id_render::sanitize;
+use id_settings::system_service::ROOT;
 
 use crate::{exit::CliError, local_node::LocalNode};
 

@@ -11,11 +11,10 @@ use std::{
 };
 
 use anyhow::{Error, Result};
-use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
-
 use id_discovery::daemon::text::without_tickets;
-use id_node::{endpoint::RelayLogFilter, output_queue::OutputQueue, terminal::is_coloured};
 use id_render::sanitize;
+use id_terminal::{OutputQueue, RelayLogFilter, is_coloured};
+use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
 
 use crate::{
     exit::{CliError, Exit, is_closed_pipe},
@@ -25,12 +24,12 @@ use crate::{
 /// Log filters by verbosity. The network stack logs routine events, such as a dead peer, as errors,
 /// so the default shows only our crates and the relay's rate limit warning.
 const FILTERS: [&str; 4] = [
-    "off,id_cli=warn,id_client=warn,id_node=warn,id_discovery=warn,\
+    "off,id_cli=warn,id_client=warn,id_discovery=warn,\
      iroh::socket::transports::relay::actor=warn",
-    "off,id_cli=info,id_client=info,id_node=info,id_discovery=info,\
+    "off,id_cli=info,id_client=info,id_discovery=info,\
      iroh::socket::transports::relay::actor=warn",
-    "info,id_cli=debug,id_client=debug,id_node=debug,id_discovery=debug",
-    "debug,id_cli=trace,id_client=trace,id_node=trace,id_discovery=trace",
+    "info,id_cli=debug,id_client=debug,id_discovery=debug",
+    "debug,id_cli=trace,id_client=trace,id_discovery=trace",
 ];
 
 static QUEUE: LazyLock<OutputQueue> = LazyLock::new(|| {

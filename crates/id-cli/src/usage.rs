@@ -1,7 +1,7 @@
 //! Errors in the command line.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use id_node::settings::Args;
+use id_settings::Args;
 
 use crate::{
     exit::{CliError, Exit},

@@ -6,10 +6,7 @@ use id_proto::{
     HeldAge, HeldParts, HeldTable, SignedAnnouncement, TableHashes, iroh_base::PublicKey,
 };
 
-use crate::{
-    entry::Claims,
-    error::{AskError, FailKind},
-};
+use crate::{AskError, FailKind, entry::Claims};
 
 /// The number of held entries whose ages a node reports, of each kind, unless all are wanted.
 /// Origin: a report keeps the lowest age that any node claims for a peer. Among nodes that behave

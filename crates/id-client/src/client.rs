@@ -46,10 +46,9 @@ use self::{
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
 use crate::local::socket::Socket;
 use crate::{
-    clock,
+    AskError, FailKind, clock,
     crawl::RejectReason,
     entry::{self, Validator, VerifiedEntry},
-    error::{AskError, FailKind},
     quic,
     transport::{Reply, Route, Transport},
     verification::Checker,
@@ -366,7 +365,7 @@ fn require_valid_entry(
             let Some(page) = pages.try_next().await? else {
                 return rejected
                     .filter(|_| !has_valid)
-                    .map(AskError::all_rejected)
+                    .map(RejectReason::into_error)
                     .map_or(Ok(None), Err);
             };
             let rejected =

@@ -10,11 +10,11 @@ use tokio::sync::{Mutex, mpsc};
 use tracing::debug;
 
 use crate::{
+    AskError,
     client::{
         Client,
         snapshot::{TablePart, TableRequest},
     },
-    error::AskError,
     transport::{Reply, Transport},
 };
 

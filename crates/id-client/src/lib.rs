@@ -76,15 +76,18 @@ mod verification;
 pub use advanced::*;
 pub use client::Client;
 pub use crawl::{CrawlEvent, CrawlReport, CrawledPeer, Crawler, Depth, Limits, PeerStatus};
-pub use id_proto::{AskError, FailKind, Standing, StandingState};
 pub use hubs::Hubs;
 pub use id_proto;
+pub use id_proto::{AskError, FailKind, Standing, StandingState};
 pub use id_proto::{
     Network, Peer, PeerEvent, PeerState,
     services::{Health, Offer},
 };
 pub use iroh;
-pub use target::{PeerList, Target, watch::{Watch, WatchEvent}};
+pub use target::{
+    PeerList, Target,
+    watch::{Watch, WatchEvent},
+};
 pub use verdict::Verdict;
 
 /// The details of reports, resumed crawls, custom transports and endpoint settings.

@@ -33,8 +33,7 @@ use id_proto::{
 use iroh::EndpointAddr;
 
 use crate::{
-    clock,
-    error::{AskError, FailKind},
+    AskError, FailKind, clock,
     transport::{PathKind, Reply, Route, Transport},
 };
 

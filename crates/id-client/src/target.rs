@@ -29,11 +29,10 @@ use self::{
     table::Table,
 };
 use crate::{
-    Hubs, PeerStatus, SecretSwitch, StopReason, Verdict,
+    AskError, FailKind, Hubs, PeerStatus, SecretSwitch, StopReason, Verdict,
     client::{Client, snapshot::Scope},
     clock::{Instant, timeout},
     crawl::{CrawlReport, Crawler, Limits},
-    error::{AskError, FailKind},
     quic::{compatible_crypto_provider, crypto_provider},
 };
 

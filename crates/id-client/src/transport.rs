@@ -7,11 +7,11 @@ use id_proto::{PeersPage, SignedAnnouncement};
 use iroh::{EndpointAddr, TransportAddr, endpoint::Connection};
 
 use crate::{
+    AskError,
     client::{
         MAX_ENTRIES,
         snapshot::{TablePart, TableRequest},
     },
-    error::AskError,
 };
 
 /// A way to request peer tables. [`crate::Client`] implements it over iroh.

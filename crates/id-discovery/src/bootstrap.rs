@@ -1,6 +1,6 @@
 //! Layer 3: the bootstrap channels (DHT, mDNS and DNS), which find peers to join.
 //!
-//! Each channel is a task that passes peers through a [`Resolver`] to [`crate::core::overlay`],
+//! Each channel is a task that passes peers through a [`Resolver`] to [`id_core::overlay`],
 //! which decides which of them to join. Channel input is untrusted, so each channel bounds its
 //! state. A channel's failure is never fatal; it appears in the channel's status line.
 
@@ -17,6 +17,11 @@ mod relay_clock;
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::join_all};
+use id_core::{
+    Counts,
+    overlay::{Input, Source},
+    standing::DhtContact,
+};
 use id_proto::{
     Seed,
     iroh_base::{EndpointAddr, PublicKey},
@@ -30,17 +35,10 @@ use tracing::{debug, info};
 
 #[cfg(feature = "dht")]
 use crate::net::status::DhtOutcome;
-use crate::{
-    core::{
-        Counts,
-        overlay::{Input, Source},
-        standing::DhtContact,
-    },
-    net::{
-        Context, GossipCount, HostConfig, KeyringHints,
-        address_book::CandidateBook,
-        status::{DISABLED, Reports},
-    },
+use crate::net::{
+    Context, GossipCount, HostConfig, KeyringHints,
+    address_book::CandidateBook,
+    status::{DISABLED, Reports},
 };
 
 /// The bootstrap nodes through which the DHT is joined.

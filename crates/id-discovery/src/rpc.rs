@@ -39,6 +39,7 @@ use callers::{Callers, Host, Limits, ip_of};
 use dispatch::respond;
 pub use handlers::{Responder, n_tasks};
 use id_client::local::socket::Audience;
+use id_core::Counts;
 use id_proto::{iroh_base::PublicKey, limits::MAX_REQUEST_LEN};
 use iroh::{
     endpoint::{
@@ -55,7 +56,7 @@ use tokio::{
 };
 
 use self::callers::{Busy, MAX_STREAMS, Stream};
-use crate::{core::Counts, net::tracked, rpc::networks::Networks};
+use crate::{net::tracked, rpc::networks::Networks};
 
 /// Most requests served concurrently on one connection; others wait. Origin: a guess.
 const MAX_REQUESTS: usize = 16;

@@ -1,7 +1,7 @@
 //! Layer 4: the tasks that feed the core and perform its outputs.
 //!
 //! A [`host::Host`] serves an endpoint. It carries one [`instance::Instance`] per network, whose
-//! [`actor::Actor`] owns the core. [`rotation::Rotation`] adds the network's secrets and roster to an
+//! [`actor::Actor`] owns the core. [`node::Node`] adds the network's secrets and roster to an
 //! instance, and is what an application's handle wraps. The [`gate`] admits members to the
 //! application's protocols.
 
@@ -14,8 +14,8 @@ pub(crate) mod gate;
 pub(crate) mod host;
 mod hubs;
 pub(crate) mod instance;
+pub(crate) mod node;
 mod registration;
-pub(crate) mod rotation;
 
 pub(crate) use self::{
     actor::Command,

@@ -32,7 +32,7 @@ use tokio::{net::TcpListener, time::timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{documents::Permits, events::Journal, guard::guard, targets::Targets};
-pub use crate::http_address::{HostNames, Listen, ParseHostError};
+pub use id_settings::HostNames;
 
 /// Time for the membership actor to respond before the node counts as stuck. Origin: it normally
 /// takes milliseconds; this allows for a swapping machine.

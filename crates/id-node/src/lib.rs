@@ -19,9 +19,6 @@ pub mod relay;
 #[cfg(feature = "program")]
 #[doc(hidden)]
 pub mod services;
-#[cfg(feature = "http")]
-#[doc(hidden)]
-pub mod shown;
 #[cfg(feature = "test-util")]
 pub mod untrusted;
 

@@ -6,10 +6,10 @@ mod socket;
 use std::{sync::Arc, time::Duration};
 
 use id_discovery::{
-    Builder, Discovery, NodeError, RegisterError, Role, SecretSettings,
+    Builder, Discovery, NodeError, RegisterError, SecretSettings,
     daemon::{Acceptor, RelayCounts},
 };
-use id_proto::{PeerEntry, SignedAnnouncement, Source, Tags, Ticket, iroh_base::PublicKey};
+use id_proto::{Ticket, iroh_base::PublicKey};
 use iroh::Endpoint;
 use tokio::time::timeout;
 use tracing::debug;
@@ -223,83 +223,5 @@ impl Node {
             node.discovery
         };
         discovery.close().await;
-    }
-}
-
-/// Time without a new peer after which the table counts as settled. Origin: this is longer than a
-/// table sync takes, and longer than a broadcast takes to reach 1,000 nodes.
-const SETTLE_TIME: Duration = Duration::from_secs(1);
-
-/// A passive member of the gossip topic. It validates announcements as a node does, but neither
-/// announces itself nor serves requests.
-#[derive(Debug)]
-pub struct Observer {
-    node: Node,
-}
-
-impl Observer {
-    /// Starts joining the network of `config`, typically [`NodeConfig::observer`] with bootstrap
-    /// peers, and through the seeds of `hosts`. The role in `config` is ignored, and nothing is
-    /// advertised.
-    ///
-    /// # Errors
-    ///
-    /// See [`Node::spawn`].
-    pub async fn join(
-        endpoint: Endpoint,
-        config: NodeConfig,
-        hosts: HostConfig,
-    ) -> Result<Self, NodeError> {
-        let config = NodeConfig { role: Role::Observer, ..config };
-        let hosts = HostConfig { advertise: Vec::new(), ..hosts };
-        Ok(Self { node: Node::without_services(endpoint, config, hosts).await? })
-    }
-
-    /// Waits until at least one peer is known and no new one has appeared for a second. Never
-    /// completes on an empty network, so callers need a timeout. Cancel safe.
-    pub async fn settled(&self) {
-        let mut views = self.node.discovery.watch();
-        let mut n_known = 0;
-        loop {
-            let more = views.wait_for(|view| view.entries.len() > n_known);
-            match timeout(SETTLE_TIME, more).await {
-                Ok(Ok(view)) => n_known = view.entries.len(),
-                Err(_) if n_known > 0 => break,
-                Err(_) => {}
-                // The node has stopped.
-                Ok(Err(_)) => return,
-            }
-        }
-        // Peers are held back for a few seconds at most while their large tags are fetched.
-        let _ = views.wait_for(|view| view.visible().count() == view.entries.len()).await;
-    }
-
-    /// Returns the signed announcements of the peers known so far.
-    pub fn entries(&self) -> Vec<PeerEntry<SignedAnnouncement>> {
-        let entries = self.node.discovery.entries().into_iter();
-        entries.filter(|entry| entry.source != Source::Own).collect()
-    }
-
-    /// Returns whether the observer has yet to receive a neighbour's table.
-    #[doc(hidden)]
-    pub fn is_joining(&self) -> bool {
-        self.node.discovery.try_peers().is_err_and(|it| it.is_joining())
-    }
-
-    /// Returns what the DHT has shown while no peer is known, if it is enabled.
-    #[cfg(feature = "settings")]
-    #[doc(hidden)]
-    pub fn dht_contact(&self) -> Option<id_discovery::daemon::checkup::DhtContact> {
-        self.node.discovery.answerer().channels.dht_contact()
-    }
-
-    /// Returns the number of gossip neighbours.
-    pub fn n_neighbours(&self) -> usize {
-        self.node.discovery.view().neighbours.len()
-    }
-
-    /// Leaves the topic and closes the endpoint. Not cancel safe; see [`Node::shutdown`].
-    pub async fn leave(self) {
-        self.node.shutdown_quickly().await;
     }
 }

@@ -4,7 +4,14 @@ use std::{io::Write, panic::resume_unwind, process::ExitCode, sync::Arc, thread,
 
 use anyhow::{Context, Result};
 use futures::future::OptionFuture;
-use id_discovery::{DataDir, SecretSettings, daemon::enrolment::Sponsor};
+use id_discovery::{
+    DataDir, Hubs, SecretSettings,
+    daemon::{
+        endpoint::{self, EndpointOptions},
+        enrolment::Sponsor,
+    },
+};
+use id_settings::{Change, Enrolment, LogFormat};
 use iroh::Endpoint;
 use tokio::{net::TcpListener, task::spawn_blocking, time::timeout};
 
@@ -21,10 +28,8 @@ use crate::{
         show::Report,
         signals::{Request, Signals},
     },
-    endpoint::{self, EndpointOptions, Hubs},
     http::HttpServer,
     services::Services,
-    settings::{Change, Enrolment, LogFormat},
 };
 
 /// Timeout for the final close of the endpoint. Origin: a user does not notice a delay this short.
@@ -80,7 +85,7 @@ fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
         Ok(contacts) if command.starts() => {
             with_settings(Settings::new(&given), &given, |settings| {
                 let mut settings = settings.clone();
-                settings.live.bootstrap.extend(contacts.peers);
+                settings.bootstrap.extend(contacts.peers);
                 run_after(&settings, contacts.sponsor)
                     .inspect_err(|_| cli::enrolment::report_failure(&given))
             })
@@ -164,7 +169,7 @@ fn show(given: &Given, json: bool) -> ExitCode {
 
 /// Runs the node. `sponsor` is the member that has just admitted it, if any.
 fn run_after(settings: &Settings, sponsor: Option<Sponsor>) -> Result<()> {
-    let logger = Logger::install(settings.log_format, settings.live.log_level);
+    let logger = Logger::install(settings.log_format, settings.log_level);
     cli::heap::keep_transfer_buffers();
     logging::set_note_format(settings.log_format);
     settings.data_dir.as_deref().inspect(|dir| cli::owner::adopt(dir));
@@ -197,8 +202,8 @@ async fn run_node(settings: &Settings, sponsor: Option<Sponsor>, logger: &Logger
     let secret_key = data_dir.as_ref().map(|dir| dir.identity()).transpose()?;
     let relay_token = endpoint::configured_token()?;
     let entered = data_dir.as_deref().map(|dir| cli::network::enter(settings, dir)).transpose()?;
-    if let Some(new) = entered.as_ref().filter(|it| it.live.log_level != settings.live.log_level) {
-        logger.set_level(new.live.log_level)?;
+    if let Some(new) = entered.as_ref().filter(|it| it.log_level != settings.log_level) {
+        logger.set_level(new.log_level)?;
     }
     let settings = entered.as_ref().unwrap_or(settings);
     cli::warnings::warn_if_open(&settings.network);
@@ -312,8 +317,11 @@ async fn serve_until_stopped(
     mut signals: Signals,
 ) -> Result<Stopped> {
     let http_addr = http.as_ref().map(HttpServer::addr);
-    let _beacon =
-        node.discovery().network().is_private().then(|| crate::beacon::Beacon::new(node.id()));
+    let _beacon = node
+        .discovery()
+        .network()
+        .is_private()
+        .then(|| id_discovery::daemon::beacon::Beacon::new(node.id()));
     let announce = async {
         let files = dir.map(|dir| RuntimeFiles::create(dir, &node, http_addr, settings));
         let files = OptionFuture::from(files).await.transpose()?;
@@ -326,7 +334,7 @@ async fn serve_until_stopped(
             return Err(error);
         }
     };
-    tracing::info!(event = "started", version = crate::VERSION, "node started");
+    tracing::info!(event = "started", version = id_settings::VERSION, "node started");
     service_manager::ready();
     let memory =
         node.discovery().supervisor().spawn_restarting("heap", cli::heap::trim_periodically);

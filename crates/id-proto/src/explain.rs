@@ -10,12 +10,14 @@ use serde_bytes::{ByteBuf, Bytes};
 use crate::{
     announcement::{SignedAnnouncement, UnverifiedAnnouncement, decode_key},
     error::{BadSignature, DecodeError},
-    limits::{MAX_ENTRY_LEN, MAX_EXPLANATION_LEN, MAX_INTRODUCERS, MAX_RESPONSE_LEN, MAX_WORD_LEN},
+    limits::{
+        MAX_ENTRY_LEN, MAX_EXPLANATION_LEN, MAX_INTRODUCERS, MAX_REASON_CODE_LEN, MAX_RESPONSE_LEN,
+    },
     query::{PeerEntry, millis},
     wire,
 };
 
-/// A stable machine-readable token, such as a rejection reason: 1 to [`MAX_WORD_LEN`] lower-case
+/// A stable machine-readable token, such as a rejection reason: 1 to [`MAX_REASON_CODE_LEN`] lower-case
 /// letters, digits and underscores. Safe to print.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Word(String);
@@ -24,7 +26,7 @@ impl Word {
     /// Validates `text` as a word.
     pub fn new(text: &str) -> Option<Self> {
         let is_plain = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_');
-        let is_word = (1..=MAX_WORD_LEN).contains(&text.len()) && text.bytes().all(is_plain);
+        let is_word = (1..=MAX_REASON_CODE_LEN).contains(&text.len()) && text.bytes().all(is_plain);
         is_word.then(|| Self(text.to_owned()))
     }
 

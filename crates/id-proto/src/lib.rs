@@ -17,8 +17,6 @@ pub mod version;
 
 mod address_policy;
 mod announcement;
-mod request_error;
-mod standing;
 mod blob;
 mod discover;
 mod error;
@@ -41,12 +39,14 @@ mod portable;
 mod query;
 #[cfg(feature = "service")]
 mod reconcile;
+mod request_error;
 mod seed;
 #[cfg(feature = "service")]
 mod service;
 mod signed;
 #[cfg(feature = "service")]
 mod snapshot;
+mod standing;
 mod state;
 #[cfg(feature = "service")]
 mod states;
@@ -64,17 +64,13 @@ mod watch;
 mod watchers;
 mod wire;
 
+pub use address_policy::AddressPolicy;
 pub use announcement::{
     Extensions, Leave, PeerAnnouncement, SignedAnnouncement, SignedLeave, UnverifiedAnnouncement,
     UnverifiedLeave,
 };
 pub use blob::{BlobHash, BlobKey, BlobName, BlobsPage, IfTaken, Match, NameChange, NamedBlob};
-pub use address_policy::AddressPolicy;
 pub use discover::DiscoverReport;
-#[doc(hidden)]
-pub use keyring::{MAX_HISTORY, MAX_TRUSTED};
-pub use request_error::{AskError, FailKind};
-pub use standing::{Standing, StandingState};
 pub use error::{
     BadSignature, DecodeError, NetworkError, ParseBlobError, ParsePeerError, SignError,
 };
@@ -86,6 +82,8 @@ pub use explain::{
 pub use host::HostPort;
 pub use iroh_base;
 pub use keyring::{Exclusion, Keyring, KeyringSecret, SecretChange, SecretState, SignedKeyring};
+#[doc(hidden)]
+pub use keyring::{MAX_HISTORY, MAX_TRUSTED};
 #[cfg(feature = "service")]
 pub use list_all::ListAllPeersRequest;
 pub use message::GossipMessage;
@@ -106,6 +104,7 @@ pub use query::{
 };
 #[cfg(feature = "service")]
 pub use reconcile::{IdRange, PartSummary, RangeQuery, RangeSummary, ReconcileRequest};
+pub use request_error::{AskError, FailKind};
 pub use seed::{BootstrapList, Seed};
 #[cfg(feature = "service")]
 pub use service::{
@@ -117,6 +116,7 @@ pub use service::{
 pub use signed::{Signed, Statement, Unverified};
 #[cfg(feature = "service")]
 pub use snapshot::{HeldAge, HeldParts, HeldTable, SnapshotItem, SnapshotRequest, TableHashes};
+pub use standing::{Standing, StandingState};
 pub use state::PeerState;
 #[cfg(feature = "service")]
 pub use states::StatedPeer;

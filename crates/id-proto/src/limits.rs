@@ -91,6 +91,12 @@ pub const MAX_ADDR_LEN: usize = 128;
 /// silent for longer than a day is not discoverable.
 pub const INTERVAL_SECS: std::ops::RangeInclusive<u32> = 1..=86_400;
 
+/// The default time between a node's announcements, in seconds.
+pub const DEFAULT_INTERVAL_SECS: u32 = 30;
+
+/// How long gone peers are listed by default. Origin: this covers a long weekend.
+pub const DEFAULT_REMEMBER_GONE: Duration = Duration::from_secs(72 * 3600);
+
 /// The failure timeout of a node that announces none. Origin: it detects a failure twice as fast as
 /// Serf's `lan` profile, and still tolerates a pause of 4 s.
 pub const DEFAULT_FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -152,7 +158,7 @@ pub const MAX_INTRODUCERS: usize = 64;
 /// Longest word of an explanation, such as the reason of a refusal, in bytes.
 ///
 /// Origin: it fits `refused_introducer_budget`, which has 25 bytes.
-pub const MAX_WORD_LEN: usize = 32;
+pub const MAX_REASON_CODE_LEN: usize = 32;
 
 /// Longest message in an error response, in bytes of UTF-8. Origin: such a message fits into one or
 /// two lines of a terminal.

@@ -291,7 +291,7 @@ fn limits_table() -> String {
         ("MAX_STATED_LEN", limits::MAX_STATED_LEN.to_string()),
         ("MAX_EXPLANATION_LEN", limits::MAX_EXPLANATION_LEN.to_string()),
         ("MAX_INTRODUCERS", limits::MAX_INTRODUCERS.to_string()),
-        ("MAX_WORD_LEN", limits::MAX_WORD_LEN.to_string()),
+        ("MAX_REASON_CODE_LEN", limits::MAX_REASON_CODE_LEN.to_string()),
         ("MAX_ERROR_LEN", limits::MAX_ERROR_LEN.to_string()),
         ("MAX_LIST_LEN", limits::MAX_LIST_LEN.to_string()),
         ("MAX_BLOB_NAME_LEN", limits::MAX_BLOB_NAME_LEN.to_string()),

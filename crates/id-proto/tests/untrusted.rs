@@ -16,9 +16,9 @@ use id_proto::{
     limits::{
         INTERVAL_SECS, MAX_ADDR_LEN, MAX_ADDRS, MAX_AGENT_LEN, MAX_BLOB_ENTRY_LEN,
         MAX_BLOB_NAME_LEN, MAX_ENTRY_LEN, MAX_ERROR_LEN, MAX_EXPLANATION_LEN, MAX_GOSSIP_LEN,
-        MAX_INTRODUCERS, MAX_KEYRING_LEN, MAX_LIST_LEN, MAX_NAME_LEN, MAX_RECORD_LEN,
-        MAX_REQUEST_LEN, MAX_RESPONSE_LEN, MAX_SIGNED_LEN, MAX_STATED_LEN, MAX_TICKET_LEN,
-        MAX_TICKET_PEERS, MAX_WORD_LEN, stale_after,
+        MAX_INTRODUCERS, MAX_KEYRING_LEN, MAX_LIST_LEN, MAX_NAME_LEN, MAX_REASON_CODE_LEN,
+        MAX_RECORD_LEN, MAX_REQUEST_LEN, MAX_RESPONSE_LEN, MAX_SIGNED_LEN, MAX_STATED_LEN,
+        MAX_TICKET_LEN, MAX_TICKET_PEERS, stale_after,
     },
     roster::{RosterChange, RosterInvitation, SignedRecord, SyncReader},
     version::REGISTRY,
@@ -813,7 +813,7 @@ fn forged_announcement_in_explanation_fails() {
 
 #[test]
 fn word_length_and_alphabet_are_enforced() {
-    for word in ["a", "left", "refused_not_newer", "rfc3339", &"x".repeat(MAX_WORD_LEN)] {
+    for word in ["a", "left", "refused_not_newer", "rfc3339", &"x".repeat(MAX_REASON_CODE_LEN)] {
         assert_eq!(Word::new(word).unwrap().as_str(), word);
     }
     for text in ["", "Left", "two words", "left\n", "\x1b[2J", "größe", &"x".repeat(33)] {
@@ -919,7 +919,7 @@ fn longest_v1_entry_fits() {
 #[test]
 fn longest_v1_explanation_fits() {
     let forever = std::time::Duration::MAX;
-    let word = || Word::new(&"x".repeat(MAX_WORD_LEN)).unwrap();
+    let word = || Word::new(&"x".repeat(MAX_REASON_CODE_LEN)).unwrap();
     let addrs = vec![ip("[2001:db8::ffff]:65535"); MAX_ADDRS];
     let entry = PeerEntry {
         announcement: widest(addrs).unwrap(),

@@ -158,7 +158,7 @@ impl Given {
     }
 
     /// Leaves the saved settings as they are, as a start without a subcommand does.
-    pub fn keep_saved(&mut self) {
+    pub fn disable_saving(&mut self) {
         self.saving = Saving::Never;
     }
 

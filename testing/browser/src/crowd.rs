@@ -9,8 +9,8 @@ use std::{
 };
 
 use anyhow::Result;
+use id_discovery::daemon::endpoint::{self, EndpointOptions};
 use id_node::{
-    endpoint::{self, EndpointOptions},
     http::HttpServer,
     id_client::{FailKind, PathKind, Route},
     iroh::Endpoint,

@@ -317,7 +317,7 @@ remember-gone = 72
 role = "db"
 "#;
 
-/// Returns event scripts for the `gate` target. id-discovery's `core/membership/fuzz.rs`
+/// Returns event scripts for the `gate` target. id-core's `membership/fuzz.rs`
 /// defines the first byte of each step.
 fn gate_scripts() -> Vec<Seed> {
     // A neighbour connects and forwards a peer's announcement. The peer later announces itself

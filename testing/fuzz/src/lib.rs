@@ -92,7 +92,7 @@ pub const RUNTIME_FILE: Target = Target::new("runtime_file", 17 * 1024, files::r
 /// owner writes the file. The TOML parser makes a separate allocation of one or two kilobytes for
 /// each table, and text as short as `a.b=0` creates a table.
 pub const CONFIG: Target =
-    Target::new("config", id_node::settings::MAX_CONFIG_LEN, files::config).holding(128 << 20);
+    Target::new("config", id_settings::MAX_CONFIG_LEN, files::config).holding(128 << 20);
 /// The whole membership state machine, driven by a script of signed, forged and corrupted messages
 /// from untrusted peers.
 pub const GATE: Target = Target::new("gate", 1024, gossip::script);

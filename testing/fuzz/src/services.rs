@@ -1,14 +1,12 @@
 //! The messages and declarations of services, and DNS queries for them.
 
-use id_node::services::{
-    dns::zone::{Found, Zone},
-    parse_all,
-};
+use id_node::services::dns::zone::{Found, Zone};
 use id_proto::services::{
     ServiceName,
     frame::Frame,
     wire::{Credential, Request, Response, decode, decode_flagged, encode},
 };
+use id_settings::service::parse_all;
 
 use crate::Outcome;
 

@@ -158,7 +158,7 @@ fn the_longest_keyring_takes_no_more_memory_than_other_inputs() {
 
 #[test]
 fn whatever_a_configuration_file_is_full_of_it_takes_a_bounded_share_of_memory() {
-    let max = id_node::settings::MAX_CONFIG_LEN;
+    let max = id_settings::MAX_CONFIG_LEN;
     let mut lines = String::new();
     let mut n = 0;
     while lines.len() + 16 < max {

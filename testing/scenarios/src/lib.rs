@@ -4,7 +4,7 @@
 //! The lab has real nodes, each in a network namespace of its own, and a real mainline DHT.
 //! Each scenario runs in a new instance of this program, inside user, network, mount and PID
 //! namespaces. No packet leaves them, and the kernel cleans them up however the scenario ends. The
-//! result is returned as a line of JSON. See CONTRIBUTING.md.
+//! result is returned as a line of JSON. See testing/README.md.
 
 mod catalog;
 pub mod compat;

@@ -4,8 +4,7 @@ use std::{path::PathBuf, str::FromStr, time::Duration};
 
 use clap::{Args, builder::BoolishValueParser};
 use id_client::id_proto::ParsePeerError;
-use id_discovery::daemon::parse_dns_names;
-use id_node::endpoint::Relay;
+use id_discovery::{Relay, daemon::parse_dns_names};
 
 use super::NodeArg;
 
@@ -93,6 +92,6 @@ impl FromStr for DnsNames {
 }
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
-    let duration = id_node::duration::parse(text).filter(|duration| !duration.is_zero());
+    let duration = id_settings::duration::parse(text).filter(|duration| !duration.is_zero());
     duration.ok_or("expected a time above 0, such as 90, 90s, 5m or 1d")
 }

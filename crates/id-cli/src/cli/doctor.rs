@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Arg, Args, builder::BoolishValueParser};
-use id_node::settings::Options;
+use id_settings::Options;
 
 use super::NodeArg;
 

@@ -106,7 +106,7 @@ fn cli_page_is_current() {
 
 #[test]
 fn node_page_is_current() {
-    let root = built(id_node::settings::Args::for_help().name("id-node"));
+    let root = built(id_settings::Args::for_help().name("id-node"));
     let commands = subcommands(&root);
     // The settings have a page of their own.
     let others = arguments(&root)

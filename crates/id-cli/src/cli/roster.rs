@@ -242,7 +242,7 @@ fn parse_name(name: &str) -> Result<String, String> {
 
 fn parse_time(text: &str) -> Result<Duration, String> {
     const TEN_YEARS: u64 = 3653 * 24 * 3600;
-    let time = id_node::duration::parse(text);
+    let time = id_settings::duration::parse(text);
     let time = time.filter(|it| (1..=TEN_YEARS).contains(&it.as_secs()));
     time.ok_or_else(|| "expected a time from 1s to 10years, such as 30m, 12h or 7d".to_owned())
 }

@@ -20,7 +20,7 @@ use id_client::{
     },
 };
 use id_discovery::daemon::{RekeyPlan, Roster, data_dir, enrolment::Stored, rekey_plan};
-use id_node::settings::running_text;
+use id_settings::running_text;
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::members::{Secrets, only};

@@ -15,7 +15,7 @@ use id_client::{
     id_proto::{PeerRef, iroh_base::PublicKey},
     iroh::EndpointAddr,
 };
-use id_render::GonePeer;
+use id_render::Row;
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -66,7 +66,7 @@ pub(crate) async fn run(args: PingArgs, ctx: &CommandContext) -> Result<Exit> {
                     return Err(CliError::with_hint(error, "that machine was revoked").into());
                 }
                 Err(Ok(error)) if is_silent.get() && settings.relay.hubs.is_some() => {
-                    let is_it = |it: &GonePeer| {
+                    let is_it = |it: &Row| {
                         settings.nodes.iter().any(|node| node.id.to_string() == it.node_id)
                     };
                     return Err(with_dial_advice(error, is_it, ctx).await.into());

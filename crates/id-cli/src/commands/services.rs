@@ -22,8 +22,8 @@ use id_client::{
     local::socket::Audience,
 };
 use id_discovery::daemon::data_dir::read_key;
-use id_node::services::{self, Stream};
-use id_render::{GonePeer, sanitize};
+use id_render::{Row, sanitize};
+use id_streams::Stream;
 use tokio::{io::AsyncReadExt, time::timeout};
 
 use crate::{
@@ -81,7 +81,7 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
                 Response::Done => {}
                 Response::Refused(Refusal::Unreachable) => {
                     let error = call.refused(Refusal::Unreachable);
-                    let is_it = |it: &GonePeer| is_called(&it.node_id, it.name.as_deref(), &host);
+                    let is_it = |it: &Row| is_called(&it.node_id, it.name.as_deref(), &host);
                     return Err(with_dial_advice(error, is_it, ctx).await.into());
                 }
                 Response::Refused(Refusal::Failing) => {
@@ -267,9 +267,9 @@ impl Call {
         })?;
         let stream = match request {
             Request::Connect { .. } | Request::Forward { .. } => {
-                services::attach(&endpoint, node, &key, &request).await
+                id_streams::attach(&endpoint, node, &key, &request).await
             }
-            _ => services::request(&endpoint, node, &key, &request).await,
+            _ => id_streams::request(&endpoint, node, &key, &request).await,
         };
         let stream = stream.map_err(|error| {
             CliError::no_source(format!("cannot query this machine's node: {error:#}"))

@@ -9,8 +9,8 @@ use std::{
 use anyhow::Result;
 use futures::StreamExt;
 use id_client::{AskError, Client, iroh::EndpointAddr};
-use id_node::system_service::ROOT;
 use id_render::model::NetworkInfo;
+use id_settings::system_service::ROOT;
 
 use crate::{
     cli::StatusArgs,

@@ -20,10 +20,8 @@ use std::{
 
 use anyhow::Result;
 use id_client::{
-    AskError, Client, CrawlReport, Crawler, Depth, FailKind, PeerStatus, StartNode, StopReason,
-    Verdict, WatchEvent,
-    id_proto::{self, Network},
-    iroh::Endpoint,
+    AskError, Client, CrawlReport, Crawler, Depth, FailKind, Peer, StartNode, StopReason, Verdict,
+    WatchEvent, id_proto::Network, iroh::Endpoint,
 };
 use tokio::time::{Instant, sleep};
 
@@ -49,7 +47,7 @@ use crate::{
     settings::WatchSettings,
     stderr,
 };
-use id_render::{Absence, Document, Extras, Header, model::Summary};
+use id_render::{Document, Header, model::Counts};
 
 /// Timeout of the query for gone peers. Origin: a guess. It can be short, because the node has just
 /// responded.
@@ -100,7 +98,7 @@ struct Watch<'a> {
     is_disconnected: bool,
     started: Instant,
     /// The gone peers that the first seed has last reported.
-    absence: Option<Absence>,
+    absence: Option<Vec<Peer>>,
     /// The last warning, to avoid repeating it in each round.
     doubts: Option<String>,
 }
@@ -183,11 +181,7 @@ impl Watch<'_> {
         match event {
             WatchEvent::Peer(event) => event.peer().map_or(Ok(()), |peer| self.report_peer(peer)),
             WatchEvent::List(list) => {
-                for it in &list.gone {
-                    let peer =
-                        id_proto::Peer::new(it.announcement.clone()).in_state(it.state, None);
-                    self.report_peer(&peer)?;
-                }
+                list.gone.iter().try_for_each(|peer| self.report_peer(peer))?;
                 self.on_list(&list.verdict)
             }
             WatchEvent::Verdict(Verdict::Failed(error)) => {
@@ -214,12 +208,10 @@ impl Watch<'_> {
         peers.iter().try_for_each(|peer| self.report_peer(peer))
     }
 
-    fn report_peer(&mut self, peer: &id_proto::Peer) -> Result<()> {
+    fn report_peer(&mut self, peer: &Peer) -> Result<()> {
         let (node, now) = (self.events.node().unwrap_or(peer.id), SystemTime::now());
         let news = self.rounds.on_peer(peer, node, self.settings.limits.max_peers.get());
-        let mut state = Absence::default();
-        state.add(peer.announcement(), peer.state(), Duration::ZERO, now);
-        Ok(self.printer.news(&news, &state, now)?)
+        Ok(self.printer.news(&news, std::slice::from_ref(peer), now)?)
     }
 
     /// Lets the events follow a new secret, and the endpoint that it needs.
@@ -300,16 +292,15 @@ impl Watch<'_> {
         let reached =
             if matches!(verdict, Verdict::Failed(_)) { Reached::NoNode } else { Reached::SomeNode };
         self.warn(report, reached, verdict);
-        let (mut document, mut extras) =
-            (Document::of_crawl(header.clone(), report), Extras::of_crawl(report));
+        let mut document = Document::of_crawl(header.clone(), report);
         if document.summary.failed > 0 && reached == Reached::SomeNode {
             // If this query fails, reuse the previous response.
             self.absence = self.gone_peers().await.or(self.absence.take());
-            extras.absence = self.absence.clone().map(|it| it.beside(&document));
+            self.absence.iter().for_each(|it| document.set_states(it));
         }
-        extras.apply_verdict(&mut document, verdict);
-        let news = self.rounds.end(report, (&document, &extras), reached);
-        if news.iter().any(|news| matches!(news, News::Went { .. })) && extras.absence.is_none() {
+        document.apply_verdict(verdict);
+        let news = self.rounds.end(report, &document, reached);
+        if news.iter().any(|news| matches!(news, News::Went { .. })) && document.gone.is_none() {
             self.absence = self.gone_peers().await;
         }
         let absence = self.absence.clone().unwrap_or_default();
@@ -320,17 +311,17 @@ impl Watch<'_> {
             asked: n_asked,
             recalled: n_recalled,
             crawl: &document.crawl,
-            summary: extras.counts(&document),
+            summary: document.counts(),
         };
         if number == 1 && !self.settings.json {
-            let Summary { known, answered, .. } = document.summary;
+            let Counts { known, answered, .. } = document.summary;
             stderr::note(&format!("{known} known, {answered} answered; watching for changes"));
         }
         Ok(self.printer.round(&news, &absence, &round, SystemTime::now())?)
     }
 
     /// Queries the first seed for gone peers.
-    async fn gone_peers(&self) -> Option<Absence> {
+    async fn gone_peers(&self) -> Option<Vec<Peer>> {
         absence(self.client(), self.settings.seeds.first()?.clone()).await.ok()
     }
 
@@ -382,10 +373,7 @@ fn disconnection(is_local: bool, error: &AskError) -> String {
 }
 
 fn is_secret_refused(report: &CrawlReport) -> bool {
-    let is_refusal = |status: &PeerStatus| {
-        matches!(status, PeerStatus::Failed { kind: FailKind::NotMember, .. })
-    };
-    report.peers.iter().any(|peer| is_refusal(&peer.status))
+    report.peers.iter().flat_map(|it| &it.error).any(|it| it.kind == FailKind::NotMember)
 }
 
 /// Returns the exit code for the last round of `--times`.

@@ -17,7 +17,7 @@ use id_discovery::{
         checkup::{DhtCheck, MdnsCheck},
     },
 };
-use id_node::settings::LanOnly;
+use id_settings::LanOnly;
 
 /// The results of all probes.
 #[derive(Debug)]

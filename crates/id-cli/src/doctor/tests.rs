@@ -39,7 +39,7 @@ fn versions() -> Vec<u16> {
 fn peer(seed: u8) -> Peer {
     let answer = Answer {
         versions: versions(),
-        agent: Some(format!("id-node/{}", id_node::VERSION)),
+        agent: Some(format!("id-node/{}", id_settings::VERSION)),
         standing: NetworkMatch::Member,
         path: PathKind::Direct,
         asked_at: NOW,
@@ -65,7 +65,7 @@ fn own() -> OwnStatus {
         standing: None,
         node_id: id(1),
         versions: versions(),
-        agent: Some(format!("id-node/{}", id_node::VERSION)),
+        agent: Some(format!("id-node/{}", id_settings::VERSION)),
         uptime_secs: 60,
         table_size: 3,
         neighbours: [id(2), id(3)].into(),
@@ -352,7 +352,7 @@ fn releases_are_compared_by_number() {
         let mut findings = Diagnosis::of(&facts).findings.into_iter();
         findings.find(|it| it.step == Step::Versions).unwrap()
     };
-    let ours = &format!("id-node/{}", id_node::VERSION);
+    let ours = &format!("id-node/{}", id_settings::VERSION);
     let other_commit = concat!("id-node/", env!("CARGO_PKG_VERSION"), "+fffffff");
     for (own, peer, verdict, text) in [
         (&**ours, "id-node/0.1.0", Verdict::Ok, "1 on 0.1.0"),

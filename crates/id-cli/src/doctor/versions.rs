@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use id_client::{FailKind, id_proto::version::ProtocolVersion};
-use id_node::VERSION;
+use id_settings::VERSION;
 
 use super::{
     Finding, Step,

@@ -13,15 +13,14 @@ use id_client::{
         IntroducersReport, SignedAnnouncement, StatusReport, iroh_base::PublicKey, tag_list,
     },
 };
-use serde::Serialize;
-
 use id_discovery::Standing;
-use id_node::settings::named_like_settings;
 use id_render::{
     Tool, json,
     model::{FORMAT_VERSION, NetworkInfo, addr_text, generated_at, thousandths},
     sanitize, text,
 };
+use id_settings::named_like_settings;
+use serde::Serialize;
 
 use crate::output::{TOOL, introducers::Introducers};
 

@@ -6,20 +6,23 @@ use std::{
     time::SystemTime,
 };
 
-use id_client::id_proto::services::{Offer, is_offer_tag};
+use id_client::{
+    Peer,
+    id_proto::services::{Offer, is_offer_tag},
+};
 use serde::Serialize;
 
 use id_render::{
-    Absence,
+    Row,
     events::EventLine,
-    json,
-    model::{Counts, Crawl, Header, Peer, generated_at},
+    how_gone, json,
+    model::{Counts, Crawl, Header, generated_at},
     sanitize,
     text::short_id,
 };
 
 use crate::{
-    changes::{self, Change, News, ServiceHealth},
+    changes::{Change, News, ServiceHealth},
     output::diff::{Ends, change, ends, named},
 };
 
@@ -42,7 +45,7 @@ pub(crate) struct Round<'a> {
     /// The number of peers whose cached response was used.
     pub(crate) recalled: usize,
     pub(crate) crawl: &'a Crawl,
-    pub(crate) summary: Counts<'a>,
+    pub(crate) summary: Counts,
 }
 
 /// One line.
@@ -50,17 +53,17 @@ pub(crate) struct Round<'a> {
 #[serde(tag = "type", rename_all = "snake_case")]
 enum Line<'a> {
     Version(&'a Header),
-    Peer(&'a Peer),
+    Peer(&'a Row),
     Came {
         at: &'a str,
         #[serde(flatten)]
-        peer: &'a Peer,
+        peer: &'a Row,
     },
     Went {
         at: &'a str,
         node_id: &'a str,
         name: Option<&'a str>,
-        error: Option<&'static str>,
+        error: Option<&'a str>,
         state: Option<&'static str>,
     },
     Changed {
@@ -103,7 +106,7 @@ impl<W: Write> Printer<W> {
     pub(crate) fn round(
         &mut self,
         news: &[News],
-        absence: &Absence,
+        absence: &[Peer],
         round: &Round<'_>,
         now: SystemTime,
     ) -> io::Result<()> {
@@ -117,7 +120,7 @@ impl<W: Write> Printer<W> {
     pub(crate) fn news(
         &mut self,
         news: &[News],
-        absence: &Absence,
+        absence: &[Peer],
         now: SystemTime,
     ) -> io::Result<()> {
         let at = generated_at(now);
@@ -156,19 +159,16 @@ pub(crate) fn print_event(event: &EventLine, out: &mut impl Write) -> io::Result
 }
 
 /// Prints a change. Peers of the first round aren't printed.
-fn text(news: &News, absence: &Absence, at: &str, out: &mut impl Write) -> io::Result<()> {
+fn text(news: &News, absence: &[Peer], at: &str, out: &mut impl Write) -> io::Result<()> {
     match news {
         News::Known(_) => Ok(()),
-        News::Came(peer) => {
-            let peer = changes::Peer::from(&**peer);
-            match peer.error.as_deref() {
-                Some(error) => writeln!(out, "{at} + {}  {error}", named(&peer)),
-                None => writeln!(out, "{at} + {}", named(&peer)),
-            }
-        }
+        News::Came(peer) => match peer.error.as_deref() {
+            Some(error) => writeln!(out, "{at} + {}  {error}", named(peer)),
+            None => writeln!(out, "{at} + {}", named(peer)),
+        },
         News::Went { peer, error } => {
-            let how = absence.how_gone(&peer.node_id).map(|state| state.replace('_', " "));
-            let why = how.as_deref().or(*error).unwrap_or("nobody names it");
+            let how = how_gone(absence, &peer.node_id).map(|state| state.replace('_', " "));
+            let why = how.as_deref().or(error.as_deref()).unwrap_or("nobody names it");
             writeln!(out, "{at} - {}  {why}", named(peer))
         }
         News::Changed { peer, changes } => {
@@ -208,21 +208,21 @@ fn tags(Change { from, to, .. }: &Change) -> Vec<String> {
     keys.into_iter().filter_map(describe).collect()
 }
 
-fn line<'a>(news: &'a News, absence: &Absence, at: &'a str) -> Line<'a> {
+fn line<'a>(news: &'a News, absence: &[Peer], at: &'a str) -> Line<'a> {
     match news {
         News::Known(peer) => Line::Peer(peer),
         News::Came(peer) => Line::Came { at, peer },
         News::Service(service) => Line::Service { at, service },
         News::Went { peer, error } => {
-            let state = absence.how_gone(&peer.node_id);
+            let state = how_gone(absence, &peer.node_id);
             let (node_id, name) = (&peer.node_id, peer.name.as_deref());
-            Line::Went { at, node_id, name, error: *error, state }
+            Line::Went { at, node_id, name, error: error.as_deref(), state }
         }
         News::Changed { peer, changes } => Line::Changed {
             at,
             node_id: &peer.node_id,
             name: peer.name.as_deref(),
-            status: &peer.status,
+            status: peer.status.as_str(),
             changes: ends(changes),
         },
     }
@@ -240,12 +240,11 @@ mod tests {
 
     /// Returns every kind of change, for the peers of a sample.
     fn news(document: &Document) -> Vec<News> {
-        let peer = |i: usize| changes::Peer::from(&document.peers[i]);
-        let change =
-            changes::Change { field: "name", from: json!("ash"), to: json!("o\u{202e}ak\n") };
+        let peer = |i: usize| document.peers[i].clone();
+        let change = Change { field: "name", from: json!("ash"), to: json!("o\u{202e}ak\n") };
         vec![
             News::Known(Box::new(document.peers[0].clone())),
-            News::Went { peer: peer(0), error: Some("timeout") },
+            News::Went { peer: peer(0), error: Some("timeout".into()) },
             News::Went { peer: peer(1), error: None },
             News::Came(Box::new(document.peers[0].clone())),
             News::Changed { peer: peer(1), changes: vec![change] },
@@ -265,7 +264,7 @@ mod tests {
         let mut out = Vec::new();
         let now = UNIX_EPOCH + Duration::from_secs(1_763_632_800);
         let mut printer = Printer::start_on(&mut out, json, &document.header).unwrap();
-        printer.round(&news(&document), &Absence::default(), &round, now).unwrap();
+        printer.round(&news(&document), &[], &round, now).unwrap();
         String::from_utf8(out).unwrap()
     }
 

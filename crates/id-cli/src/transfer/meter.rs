@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use id_node::terminal::takes_escapes;
+use id_terminal::takes_escapes;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 
 use crate::{progress::ProgressMode, stderr};

@@ -70,7 +70,7 @@ mod tests {
     use std::time::Duration;
 
     use id_client::iroh::{Endpoint, EndpointAddr};
-    use id_node::endpoint::{self, EndpointOptions};
+    use id_discovery::daemon::endpoint::{self, EndpointOptions};
 
     use super::*;
     use crate::progress::ProgressMode;

@@ -234,7 +234,7 @@ fn help_shows_examples_and_no_secret() {
 
 #[test]
 fn version_names_release_and_commit() {
-    assert_eq!(run(&["--version"]).out, format!("id-cli {}\n", id_node::VERSION));
+    assert_eq!(run(&["--version"]).out, format!("id-cli {}\n", id_settings::VERSION));
 }
 
 #[test]

@@ -80,7 +80,7 @@ async fn only_local_callers_get_paths_that_peers_do_not_announce() {
 
     #[cfg(target_os = "linux")]
     {
-        use id_node::endpoint::{EndpointOptions, bind};
+        use id_discovery::daemon::endpoint::{EndpointOptions, bind};
         let options =
             EndpointOptions { bind: Some(([127, 0, 0, 2], 0).into()), ..Default::default() };
         let stranger = id_client::Client::new(bind(options).await.unwrap());

@@ -25,7 +25,7 @@ fn programs_advise_each_others_commands() {
         assert_eq!(ended.code, Some(2));
         assert!(ended.err.contains(&format!("run `id-node {name}`")), "{}", ended.err);
     }
-    for name in id_node::settings::CLI_COMMANDS {
+    for name in id_settings::CLI_COMMANDS {
         assert_eq!(on(home.path(), &[name, "--help"]).code, Some(0), "{name}");
     }
 }

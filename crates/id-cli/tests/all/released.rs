@@ -9,16 +9,16 @@ use std::{
     path::Path,
 };
 
-use id_node::{
-    Node, NodeConfig,
-    endpoint::{self, EndpointOptions},
-};
+use id_discovery::daemon::endpoint::{self, EndpointOptions};
+use id_node::{Node, NodeConfig};
 use id_proto::{Network, PeerRef, Ticket, iroh_base::SecretKey, roster::RosterInvitation};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::nodes::Nodes;
-use crate::support::{self, Ended, id_cli};
+use crate::{
+    nodes::Nodes,
+    support::{self, Ended, id_cli},
+};
 
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");

@@ -8,11 +8,13 @@ use std::{
     time::SystemTime,
 };
 
-use id_discovery::{AccessList, DataDir, SecretSettings};
+use id_discovery::{
+    AccessList, DataDir, SecretSettings,
+    daemon::endpoint::{self, EndpointOptions},
+};
 use id_harness::Process;
 use id_node::{
     DaemonOptions, Node, NodeConfig,
-    endpoint::{self, EndpointOptions},
     id_client::Client,
     services::{self, Services},
 };

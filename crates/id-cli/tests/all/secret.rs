@@ -2,11 +2,14 @@
 
 use std::{path::Path, sync::Arc};
 
-use id_discovery::{AccessList, DataDir, SecretSettings, daemon::data_dir::RuntimeFile};
-use id_node::{
-    DaemonOptions, Node, NodeConfig,
-    endpoint::{self, EndpointOptions},
+use id_discovery::{
+    AccessList, DataDir, SecretSettings,
+    daemon::{
+        data_dir::RuntimeFile,
+        endpoint::{self, EndpointOptions},
+    },
 };
+use id_node::{DaemonOptions, Node, NodeConfig};
 use id_proto::{Network, iroh_base::PublicKey};
 use tokio::time::timeout;
 

@@ -3,11 +3,14 @@
 
 use std::{net::SocketAddr, path::Path, process::Stdio, sync::Arc, time::Duration};
 
-use id_discovery::{AccessList, DataDir, SecretSettings, daemon::data_dir::RuntimeFile};
-use id_node::{
-    DaemonOptions, Node, NodeConfig,
-    endpoint::{self, EndpointOptions},
+use id_discovery::{
+    AccessList, DataDir, SecretSettings,
+    daemon::{
+        data_dir::RuntimeFile,
+        endpoint::{self, EndpointOptions},
+    },
 };
+use id_node::{DaemonOptions, Node, NodeConfig};
 use id_proto::{
     Network, Tags,
     iroh_base::{EndpointAddr, SecretKey},

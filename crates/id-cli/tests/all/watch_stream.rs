@@ -8,11 +8,11 @@ use std::{
 
 use futures::TryStreamExt;
 use id_client::{Client, PeerList, Target, Watch, WatchEvent, iroh::Endpoint};
-use id_discovery::AccessList;
-use id_node::{
-    Node, NodeConfig,
-    endpoint::{self, EndpointOptions},
+use id_discovery::{
+    AccessList,
+    daemon::endpoint::{self, EndpointOptions},
 };
+use id_node::{Node, NodeConfig};
 use id_proto::{
     Network, PeerAnnouncement, SignedAnnouncement,
     iroh_base::{PublicKey, SecretKey},

@@ -4,7 +4,7 @@ use id_proto::{AuthenticateRequest, MembershipProof, MetaRequest, PeersPage};
 use iroh::EndpointAddr;
 
 use super::{Client, response::Pages, with_deadline};
-use crate::error::{AskError, FailKind};
+use crate::{AskError, FailKind};
 
 impl Client {
     /// Verifies that `peer` is a member of the client's network.

@@ -18,7 +18,7 @@ use super::{
     with_deadline,
 };
 use crate::{
-    error::{AskError, FailKind},
+    AskError, FailKind,
     handshake::handshake,
     hubs::{dialable, with_brief_head_start},
     misdial,

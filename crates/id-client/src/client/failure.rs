@@ -7,10 +7,7 @@ use iroh::endpoint::{
 };
 use irpc::RequestError;
 
-use crate::{
-    error::{AskError, FailKind},
-    frame::FrameError,
-};
+use crate::{AskError, FailKind, frame::FrameError};
 
 /// The TLS alert `no_application_protocol` (RFC 7301).
 const NO_APPLICATION_PROTOCOL: u8 = 120;

@@ -11,8 +11,8 @@ use id_proto::{
 };
 
 use crate::{
+    AskError, FailKind,
     client::{response::Pages, session::Session},
-    error::{AskError, FailKind},
 };
 
 /// Most chunks of a keyring. Origin: each but the last fills at least half a response.

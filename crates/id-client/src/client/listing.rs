@@ -7,7 +7,7 @@ use futures::{
 use id_proto::{ListAllPeersRequest, MembershipProof, MetaRequest, Network, PeersPage};
 
 use super::session::{Session, list_request};
-use crate::error::{AskError, FailKind};
+use crate::{AskError, FailKind};
 
 /// Returns `ListAllPeers` if `network` has former secrets, and otherwise `ListPeers`.
 pub(super) fn request(network: &Network, proof: MembershipProof, max_entries: u32) -> MetaRequest {

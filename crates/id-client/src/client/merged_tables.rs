@@ -9,7 +9,7 @@ use futures::{
 use id_proto::{PeersPage, SealedEntry};
 
 use super::session::Session;
-use crate::error::{AskError, FailKind};
+use crate::{AskError, FailKind};
 
 type Pages = BoxStream<'static, Result<PeersPage, AskError>>;
 

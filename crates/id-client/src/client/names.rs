@@ -8,8 +8,8 @@ use id_proto::{
 };
 
 use crate::{
+    AskError, FailKind,
     client::{Session, response::Pages},
-    error::{AskError, FailKind},
 };
 
 /// Blob names.

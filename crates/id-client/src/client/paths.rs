@@ -8,7 +8,7 @@ use id_proto::{
 };
 
 use super::{MAX_ENTRIES, response::Pages, session::Session};
-use crate::{PathKind, Route, error::AskError};
+use crate::{AskError, PathKind, Route};
 
 impl Session {
     /// Requests the addresses at which the remote node has reached its peers. They are unverified.

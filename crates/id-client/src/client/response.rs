@@ -11,8 +11,8 @@ use id_proto::{
 use tokio::io::AsyncRead;
 
 use crate::{
+    AskError, FailKind,
     client::failure::{self, Stage},
-    error::{AskError, FailKind},
     frame::read_frame,
 };
 

@@ -18,6 +18,7 @@ use irpc::{Request, rpc::RemoteConnection};
 use tokio::io::AsyncRead;
 
 use crate::{
+    AskError, FailKind,
     client::{
         Socket, failure,
         irpc_connection::IrpcConnection,
@@ -25,7 +26,6 @@ use crate::{
     },
     clock::{Instant, sleep},
     entry::{UnverifiedEntry, VerifiedEntry},
-    error::{AskError, FailKind},
     transport::{PathKind, Route},
 };
 

@@ -24,9 +24,8 @@ use super::{
     states::MAX_STATES,
 };
 use crate::{
-    Verdict,
+    AskError, FailKind, Verdict,
     baseline::{Baseline, HeldEntries},
-    error::{AskError, FailKind},
     transport::Reply,
     verdict::{Reading, request_verdict},
 };

@@ -6,8 +6,8 @@ use id_proto::{
 };
 
 use crate::{
+    AskError, FailKind,
     client::{Client, response::Pages, session::Session},
-    error::{AskError, FailKind},
 };
 
 /// Most peers requested by `States`. Origin: four times as many as a node remembers.

@@ -12,9 +12,9 @@ use tracing::debug;
 
 use super::{Client, Session, dial::Sent, response::ResponseReader, session::Recv, with_deadline};
 use crate::{
+    AskError, FailKind,
     clock::{Instant, sleep},
     entry::VerifiedEntry,
-    error::{AskError, FailKind},
 };
 
 /// How long a node may wait for a set that it lacks. Origin: a guess; it may be fetching it.

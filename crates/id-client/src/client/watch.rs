@@ -52,7 +52,7 @@ impl Client {
     pub(crate) fn watch(&self, session: Session) -> BoxStream<'static, Result<Update, AskError>> {
         let client = self.clone();
         let updates = async move {
-            let others = session.for_accepted_secrets(client.endpoint.id(), &client.network);
+            let others = session.for_accepted_secrets(&client.network);
             let (others, former) = (others.iter().map(|it| it.proof), client.network.former());
             let request = WatchRequest::new(Some(session.proof), others.collect(), former.to_vec());
             let request = session.send_request(MetaRequest::Watch(request));
@@ -137,10 +137,10 @@ fn check(item: &[u8], session: &Session) -> Result<Option<Item>, Invalid> {
         WatchItem::Peer { event, state, gone_for_ms, announcement, tags } => {
             let claim = UnverifiedAnnouncement::decode(announcement).map_err(Invalid::Encoding)?;
             let Some(state) = PeerState::from_name(state) else { return Ok(None) };
-            if !session.network_tags.contains(&claim.claimed().network_tag) {
+            if !session.knows(claim.claimed().network_tag) {
                 return Ok(None);
             }
-            let signed = claim.verify().map_err(|_| Invalid::Signature)?;
+            let signed = session.verify(claim).map_err(|_| Invalid::Signature)?;
             let with_tags = TagSet::decode(tags).ok().and_then(|set| signed.with_tag_set(&set));
             let since = Duration::from_secs(unix_secs().saturating_sub(gone_for_ms / 1000));
             let since = (!state.is_present()).then_some(UNIX_EPOCH + since);

@@ -3,7 +3,7 @@
 use id_proto::iroh_base::TransportAddr;
 use serde::{Deserialize, Serialize};
 
-use crate::error::FailKind;
+use crate::FailKind;
 
 /// An address of a peer, and the outcome of dialling it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use id_proto::Network;
 use iroh::{Endpoint, EndpointAddr};
 
 use crate::{
-    address_policy::AddressPolicy,
+    AddressPolicy,
     client::Client,
     crawl::limits::Limits,
     endpoints::{Endpoints, RotatingTransport},
@@ -28,7 +28,7 @@ impl Dialler {
             Self::Transport(_) => return AddressPolicy::anything(),
         };
         let policy = AddressPolicy::of_crawl(network, &endpoint.addr(), seeds);
-        crate::Hubs::of(endpoint).iter().fold(policy, AddressPolicy::through)
+        crate::Hubs::of(endpoint).iter().fold(policy, |policy, hubs| policy.through(&hubs.list()))
     }
 
     pub(super) fn into_transport(self, network: &Network, limits: &Limits) -> Arc<dyn Transport> {

@@ -18,6 +18,7 @@ use iroh::EndpointAddr;
 
 pub use self::builder::Crawler;
 use crate::{
+    AskError,
     client::{
         Session,
         snapshot::{Report, Scope, TablePart, TableRequest},
@@ -32,7 +33,6 @@ use crate::{
         slow_dial::SlowDialThreshold,
         state::{Ask, CrawlState},
     },
-    error::AskError,
     transport::{Reply, Transport},
     verification::{CheckedPage, Checker},
 };

@@ -2,7 +2,7 @@
 
 use id_proto::{PeerEntry, SignedAnnouncement, iroh_base::PublicKey};
 
-use crate::{crawl::report::StopReason, error::AskError};
+use crate::{AskError, crawl::report::StopReason};
 
 /// An event of a crawl. Events are delivered in order.
 #[derive(Debug, Clone)]

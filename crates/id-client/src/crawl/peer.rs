@@ -8,7 +8,7 @@ use id_proto::{
 };
 
 use crate::{
-    address_policy::AddressPolicy,
+    AddressPolicy, AskError, FailKind,
     crawl::{
         dialled::{DialOutcome, Dialled, FailStage},
         frontier::{Number, Position},
@@ -16,7 +16,6 @@ use crate::{
         report::{Alone, CrawledPeer, MAX_VIA, PeerStatus, RejectReason, Told},
     },
     entry::{Candidate, Claims},
-    error::{AskError, FailKind},
 };
 
 /// The progress of a crawl at one known peer.

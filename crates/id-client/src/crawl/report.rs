@@ -6,12 +6,12 @@ use id_proto::{Peer, SignedAnnouncement, iroh_base::PublicKey};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    AskError, FailKind,
     crawl::{
         dialled::{Dialled, FailStage},
         graph::Graph,
         limits::Limits,
     },
-    error::{AskError, FailKind},
     transport::{PathKind, Route},
 };
 
@@ -50,7 +50,7 @@ impl CrawlReport {
                 PeerStatus::NotAsked => continue,
                 PeerStatus::Failed => peer.error.clone()?,
                 PeerStatus::Answered if peer.has_valid_entry() => return None,
-                PeerStatus::Answered => AskError::all_rejected(*peer.rejected.keys().next()?),
+                PeerStatus::Answered => RejectReason::into_error(*peer.rejected.keys().next()?),
             };
             first.get_or_insert(error);
         }
@@ -256,19 +256,15 @@ pub enum RejectReason {
     BadSignature,
 }
 
-impl AskError {
-    /// Returns the error for a response without a valid entry.
-    pub(crate) fn all_rejected(reason: RejectReason) -> Self {
-        let (kind, cause) = match reason {
-            RejectReason::OtherNetwork => {
-                (FailKind::NotMember, "the node has another topic or secret")
-            }
-            RejectReason::FutureDated | RejectReason::Expired => {
-                (FailKind::Protocol, "the clocks differ")
-            }
+impl RejectReason {
+    /// Returns the error for a response whose entries were all rejected for this reason.
+    pub(crate) fn into_error(self) -> AskError {
+        let (kind, cause) = match self {
+            Self::OtherNetwork => (FailKind::NotMember, "the node has another topic or secret"),
+            Self::FutureDated | Self::Expired => (FailKind::Protocol, "the clocks differ"),
             other => (FailKind::Protocol, other.as_str()),
         };
-        Self::new(kind, format_args!("no entry of the response is valid: {cause}"))
+        AskError::new(kind, format_args!("no entry of the response is valid: {cause}"))
     }
 }
 

@@ -7,9 +7,9 @@ use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 use iroh::EndpointAddr;
 
 use crate::{
+    AskError, FailKind,
     client::snapshot::TablePart,
     clock::{Instant, timeout},
-    error::{AskError, FailKind},
     transport::Reply,
     verification::CheckedPage,
 };

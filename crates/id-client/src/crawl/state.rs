@@ -25,7 +25,7 @@ pub(super) use entries::MAX_FORGED;
 
 use self::{held::BaselineCache, tags::MissingTags};
 use crate::{
-    address_policy::AddressPolicy,
+    AddressPolicy, AskError, FailKind,
     crawl::{
         event::CrawlEvent,
         eviction_tree::EvictionTree,
@@ -36,7 +36,6 @@ use crate::{
         peers::Peers,
         report::{CrawlReport, CrawledPeer, StopReason},
     },
-    error::{AskError, FailKind},
     transport::Route,
 };
 

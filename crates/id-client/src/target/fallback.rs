@@ -113,7 +113,7 @@ pub(super) fn select_fallbacks<'a>(
 ) -> Vec<EndpointAddr> {
     let Some(endpoint) = client.endpoint() else { return Vec::new() };
     let policy = AddressPolicy::of_crawl(network, &endpoint.addr(), seeds);
-    let policy = hubs.iter().fold(policy, AddressPolicy::through);
+    let policy = hubs.iter().fold(policy, |policy, hubs| policy.through(&hubs.list()));
     let mut peers: Vec<_> = peers.into_iter().collect();
     peers.sort_by_cached_key(|it| it.tag(hub::TAG).is_none());
     // Take one more than the limit, because one of them may be the target's own node.

@@ -75,7 +75,7 @@ impl MembershipConfig {
         Self {
             network_tag: network.tag(),
             gossip: true,
-            announce_interval: Duration::from_secs(30),
+            announce_interval: Duration::from_secs(limits::DEFAULT_INTERVAL_SECS.into()),
             max_received_per_sec: NonZeroU64::MIN,
             max_entries: 65_536,
             max_joining: 8192,

@@ -3,7 +3,7 @@
 use id_proto::Network;
 
 use crate::{
-    runtime::rotation::enrolment::{Request, Stored, Transition},
+    runtime::node::enrolment::{EnrolAction, Request, Stored},
     store::data_dir::{DataDir, DataDirError, previous},
 };
 
@@ -26,7 +26,7 @@ impl DataDir {
         }
         let stored = Stored::read(self.path())?;
         Ok(stored.is_private()
-            && stored.transition(Request::Start(network, accepted)) != Transition::Stay)
+            && stored.action_for(Request::Start(network, accepted)) != EnrolAction::Stay)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use id_core::{AccessList, Role};
 use id_proto::{
     HostPort, Network, Seed, TagError, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
@@ -15,12 +16,11 @@ use super::{
 };
 use crate::{
     bootstrap::DhtBootstrap,
-    core::{AccessList, Role},
     net::hubs::RelayCounts,
     runtime::{
         ClaimedHost, NodeConfig, NodeError,
         config::Running,
-        rotation::{
+        node::{
             Launch, Prepared, SecretSettings,
             enrolment::{EnrolError, Search},
         },
@@ -67,7 +67,7 @@ impl Builder {
             mdns: cfg!(feature = "mdns") && !is_local,
             ..NodeConfig::new(network)
         };
-        config.membership.agent = concat!("id-discovery/", env!("ID_VERSION")).to_owned();
+        config.membership.agent = format!("id-discovery/{}", id_core::VERSION);
         Self {
             endpoint,
             host,
@@ -358,7 +358,7 @@ impl Builder {
             let is_foreign = |it: &Network| {
                 dir.has_foreign_belongings(it, &secrets.accepted).map_err(EnrolError::from)
             };
-            if is_foreign(&secrets.network)? && is_foreign(&secrets.in_use(dir).0)? {
+            if is_foreign(&secrets.network)? && is_foreign(&dir.network_in_use(&secrets).0)? {
                 return Err(NodeError::DataDirShared);
             }
         }

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use id_proto::roster::RosterInvitation;
+use id_core::View;
+use id_proto::{RegisterError, roster::RosterInvitation};
 use tokio::sync::watch;
 
 use super::discovery::Discovery;
 use crate::{
-    core::{RegisterError, View},
     net::Supervisor,
     rpc::{Responder, operator::ReloadEnd},
     runtime::{
         Command,
         acceptor::{Acceptor, Protocol},
         gate::Gate,
-        rotation::Reader,
+        node::Reader,
     },
 };
 

@@ -2,8 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use id_core::{AccessList, View};
 use id_proto::{
-    Network, PeerEntry, SignedAnnouncement, Tags, Ticket,
+    Network, Peer, PeerEntry, RegisterError, SignedAnnouncement, Standing, StandingState, Tags,
+    Ticket,
     iroh_base::{EndpointAddr, PublicKey},
 };
 use iroh::{
@@ -17,13 +19,8 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{builder::Builder, find::find, invitation::Invitation, loss};
 use crate::{
-    core::{
-        AccessList, Peer, RegisterError, View,
-        standing::{Standing, StandingState},
-    },
     gossip::{Audience, GossipError, GossipTopic},
-    net::peer_ip::seen_from_here,
-    net::supervisor::TaskFailure,
+    net::{peer_ip::seen_from_here, supervisor::TaskFailure},
     runtime::{
         NobodyMet, NodeError, PeerEvents,
         acceptor::Connections,
@@ -31,7 +28,7 @@ use crate::{
         error::NoMatch,
         gate::{ConnectMemberError, Gate, MembersOnly},
         instance,
-        rotation::{NetworkChanges, Rotation, SecretSettings},
+        node::{NetworkChanges, Node, SecretSettings},
     },
 };
 
@@ -44,11 +41,11 @@ use crate::{
 /// [`Discovery::leave`] notifies the network; dropping the handle does not. Both leave the endpoint
 /// open.
 #[derive(Debug)]
-pub struct Discovery(pub(super) Rotation, Audience, Box<Mutex<Running>>);
+pub struct Discovery(pub(super) Node, Audience, Box<Mutex<Running>>);
 
 impl Discovery {
     /// Wraps a started node. `members_only` is the argument of [`Builder::members_only`], if any.
-    pub(super) fn new(node: Rotation, running: Running, members_only: Option<bool>) -> Self {
+    pub(super) fn new(node: Node, running: Running, members_only: Option<bool>) -> Self {
         let is_restricted = members_only.unwrap_or(node.first.is_private());
         let audience = if is_restricted { Audience::Members } else { Audience::Open };
         Self(node, audience, Box::new(Mutex::new(running)))
@@ -456,7 +453,7 @@ impl Discovery {
 
     /// Returns whether the secret of `network` is or was accepted.
     pub fn knows_secret_of(&self, network: &Network) -> bool {
-        self.0.knows(network)
+        self.0.has_held_secret(network)
     }
 
     /// Returns whether the network has replaced the configured secret. If so, the node could not

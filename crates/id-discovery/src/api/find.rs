@@ -2,16 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::PeerState;
+use id_core::View;
+use id_proto::{Peer, PeerState};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
 
-use crate::{
-    core::{Peer, View},
-    net::peer_ip::seen_from_here,
-};
+use crate::net::peer_ip::seen_from_here;
 
 /// Time to wait for a healthy peer if only suspected ones match. Origin: by then a suspect has
 /// refuted the suspicion, or was removed under the default failure timeout.

@@ -1,5 +1,16 @@
 //! The internals that `id-node` and `id-cli` use. They may change in any release.
 
+pub use id_core::{
+    Bucket, Entitlements, Rate, at_relays,
+    membership::{self, stated},
+    roster::{
+        Expiring, Former, Invite, InviteState, Member, Removal, Roster, RosterRefusal, name_key,
+    },
+    trust::RekeyPlan,
+};
+
+#[cfg(feature = "daemon")]
+pub use crate::rpc::local::LocalService;
 #[cfg(feature = "daemon")]
 pub use crate::{
     api::{beacon, endpoint, observer::Observer, probe},
@@ -7,15 +18,6 @@ pub use crate::{
 };
 pub use crate::{
     bootstrap::dns::oneshot::{check_names, resolve_seed},
-    core::{
-        Entitlements, at_relays,
-        membership::{self, stated},
-        rate_limit::{Bucket, Rate},
-        roster::{
-            Expiring, Former, Invite, InviteState, Member, Removal, Roster, RosterRefusal, name_key,
-        },
-        trust::RekeyPlan,
-    },
     net::{
         access::Access,
         advertise::MAX_ADVERTISED,
@@ -33,7 +35,7 @@ pub use crate::{
         actor::PROBE_TIMEOUT,
         config::{MAX_DNS_NAMES, check_name, parse_dns_names},
         gate::Gate,
-        rotation::{Reader, enrolment},
+        node::{Reader, enrolment},
     },
     store::{
         data_dir::{self, rekey::rekey_plan},
@@ -44,4 +46,4 @@ pub use crate::{
 };
 
 /// The package version and, if known, the source commit: `0.1.1+05d117e`.
-pub const VERSION: &str = env!("ID_VERSION");
+pub const VERSION: &str = id_core::VERSION;

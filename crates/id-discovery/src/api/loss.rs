@@ -2,14 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use id_core::View;
 use id_proto::iroh_base::PublicKey;
 use iroh::{
     Endpoint, EndpointAddr,
     endpoint::{ConnectError, ConnectOptions, Connection, VarInt},
 };
 use tokio::{sync::watch, time::sleep};
-
-use crate::core::View;
 
 /// The QUIC error code with which [`close_when_lost`](crate::Discovery::close_when_lost) closes a
 /// connection.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use id_core::Role;
 use id_proto::{PeerEntry, SignedAnnouncement, Source};
 use iroh::Endpoint;
 use tokio::time::timeout;
@@ -9,7 +10,6 @@ use tokio::time::timeout;
 use super::discovery::Discovery;
 use crate::{
     bootstrap::checkup::DhtContact,
-    core::Role,
     runtime::{NodeConfig, NodeError, acceptor::Acceptor},
 };
 

@@ -6,27 +6,26 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use id_client::{FailKind, Route};
+use id_core::membership::{Entry, Moment, SavedState};
 use id_proto::{
     Network, PeerState, SignedAnnouncement, Source,
     iroh_base::{EndpointAddr, PublicKey, SecretKey},
     roster::{BucketDigests, SignedRecord},
 };
 
+pub use id_core::{
+    membership::fuzz::membership_script,
+    roster::{Roster, name_key},
+};
+
+pub use crate::gossip::fuzz::gossip_frame;
 use crate::{
     bootstrap::{
         self,
         dht::record::{Records, Slot, SlotId, SlotKind},
     },
-    core::membership::{Entry, Moment, SavedState},
     rpc::{Responder, synthetic},
     store::data_dir::{self, KeptKeyring, files, keyring, known},
-};
-pub use crate::{
-    core::{
-        membership::fuzz::membership_script,
-        roster::{Roster, name_key},
-    },
-    gossip::fuzz::gossip_frame,
 };
 
 /// An entry of a synthetic peer table.
@@ -125,7 +124,7 @@ pub fn roster_file(roster: &Roster) -> Vec<u8> {
 
 /// Adds a peer's records to `roster`, and drops those that have expired by `now`.
 pub fn merge_records(roster: &mut Roster, records: Vec<SignedRecord>, now: u64) {
-    roster.receive(records, crate::core::roster::Via::Import, now);
+    roster.receive(records, id_core::roster::Via::Import, now);
     while roster.expire(now) {}
 }
 

@@ -13,6 +13,9 @@ use id_proto::Network;
 use id_proto::iroh_base::EndpointAddr;
 use id_proto::iroh_base::PublicKey;
 
+#[doc(hidden)]
+pub use id_core::standing::DhtContact;
+
 #[cfg(feature = "mdns")]
 use crate::bootstrap;
 use crate::bootstrap::DhtBootstrap;
@@ -24,12 +27,9 @@ pub use crate::bootstrap::dht::oneshot::IdLookup;
 #[cfg(feature = "mdns")]
 #[doc(hidden)]
 pub use crate::bootstrap::mdns::lookup::LanLookup;
-pub use crate::net::interfaces::way_out;
 #[doc(hidden)]
-pub use crate::{
-    bootstrap::relay_clock::{note_proxy, seconds_ahead},
-    core::standing::DhtContact,
-};
+pub use crate::bootstrap::relay_clock::{note_proxy, seconds_ahead};
+pub use crate::net::interfaces::way_out;
 
 /// The result of a DHT check.
 #[derive(Debug, Clone)]

@@ -40,6 +40,11 @@ use futures::{
     future::{BoxFuture, OptionFuture},
     stream::{self, BoxStream, FuturesUnordered},
 };
+use id_core::{
+    View,
+    overlay::{Input, Source},
+    standing::DhtContact,
+};
 use id_proto::iroh_base::PublicKey;
 use iroh::Endpoint;
 use tokio::sync::{mpsc, watch};
@@ -58,11 +63,6 @@ pub(crate) use self::{
 };
 use crate::{
     bootstrap::{Channel, Resolver},
-    core::{
-        View,
-        overlay::{Input, Source},
-        standing::DhtContact,
-    },
     net::{AnnounceAddrs, Clock},
 };
 

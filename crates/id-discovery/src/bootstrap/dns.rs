@@ -18,6 +18,10 @@ use std::{
     time::Duration,
 };
 
+use id_core::{
+    KeyringHint,
+    overlay::{Input, Source},
+};
 use id_proto::{
     Seed,
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
@@ -33,14 +37,8 @@ use self::{
     schedule::{ProbeKind, Schedule, Task},
 };
 use super::{Channel, Config, DISABLED, Report, Resolver};
-use crate::{
-    core::{
-        KeyringHint,
-        overlay::{Input, Source},
-    },
-    net::{
-        Context, Interfaces, KeyringHints, announce::most_useful, interfaces::NameServers, tracked,
-    },
+use crate::net::{
+    Context, Interfaces, KeyringHints, announce::most_useful, interfaces::NameServers, tracked,
 };
 
 /// Maximum number of times that addresses from DNS records may widen the address policy. Origin: a

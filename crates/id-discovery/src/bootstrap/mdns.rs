@@ -17,6 +17,7 @@ use std::{
 };
 
 use futures::{Stream, StreamExt};
+use id_core::{Role, View, make_room, overlay::Source};
 #[cfg(feature = "daemon")]
 use id_proto::Network;
 use id_proto::{
@@ -36,10 +37,7 @@ use self::{
 use super::{Channel, Report, Resolver};
 #[cfg(feature = "daemon")]
 use crate::bootstrap::checkup::{LocalNetworkCheck, MdnsCheck};
-use crate::{
-    core::{Role, View, make_room, overlay::Source},
-    net::{Context, Interfaces},
-};
+use crate::net::{Context, Interfaces};
 
 const CONTEXT_SERVICE: &str = "id 2026-11-21 network v1 mdns service";
 /// Interval at which interfaces are enumerated. Origin: the endpoint reports most changes, but

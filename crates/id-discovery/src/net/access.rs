@@ -8,10 +8,9 @@ use std::{
     },
 };
 
+use id_core::AccessList;
 use id_proto::iroh_base::PublicKey;
 use tokio::sync::watch;
-
-use crate::core::AccessList;
 
 /// The current access list, with change notification. Clones share their state.
 #[derive(Debug, Clone, Default)]

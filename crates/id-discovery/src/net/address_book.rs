@@ -15,6 +15,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use id_client::Route;
+use id_core::membership::{ById, Entry};
 use id_proto::{
     iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
     limits::MAX_ADDRS,
@@ -25,8 +26,6 @@ use iroh::{
     },
     endpoint::{Connection, WeakConnectionHandle},
 };
-
-use crate::core::membership::{ById, Entry};
 
 /// The name of this lookup in iroh's logs.
 const PROVENANCE: &str = "table";
@@ -350,10 +349,10 @@ mod tests {
     use std::time::Duration;
 
     use futures::FutureExt;
+    use id_core::membership::Moment;
     use id_proto::{SignedAnnouncement, Source, iroh_base::SecretKey};
 
     use super::*;
-    use crate::core::membership::Moment;
 
     fn found(book: &AddressBook, peer: PublicKey) -> Option<EndpointAddr> {
         let mut items = book.resolve(peer)?;

@@ -5,6 +5,7 @@ use std::{
     sync::LazyLock,
 };
 
+use id_core::{Named, named};
 use id_proto::{
     PeerAnnouncement,
     iroh_base::{EndpointAddr, TransportAddr},
@@ -12,7 +13,6 @@ use id_proto::{
 };
 
 use super::interfaces::{Interface, Interfaces, Rank};
-use crate::core::counters::{Named, named};
 
 named! {
     /// The policy for which of its addresses a node announces. See

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::core::Now;
+use id_core::Now;
 
 /// The clock of a running node.
 #[derive(Debug, Clone, Copy)]

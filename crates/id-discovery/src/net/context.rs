@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt, stream::select_all};
 use id_client::AddressPolicy;
+use id_core::{Counts, KeyringHint, Role, View};
 use id_proto::{
     Network,
     iroh_base::{EndpointAddr, TransportAddr},
@@ -22,7 +23,6 @@ use super::{
     knock::Knocks,
     status::GossipCount,
 };
-use crate::core::{Counts, KeyringHint, Role, View};
 
 /// A sender of hints that a peer may have a newer keyring.
 pub(crate) type KeyringHints = mpsc::Sender<KeyringHint>;

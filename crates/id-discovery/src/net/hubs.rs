@@ -8,13 +8,12 @@ use std::{
 };
 
 use id_client::{AddressPolicy, Hubs, hub_internals::Login};
-use id_proto::iroh_base::{EndpointAddr, PublicKey};
-use tokio::sync::watch;
-
-use crate::core::{
+use id_core::{
     View,
     hubs::{Fault, HubState, Known},
 };
+use id_proto::iroh_base::{EndpointAddr, PublicKey};
+use tokio::sync::watch;
 
 /// The name of the status line about the hubs.
 pub const HUBS_CHANNEL: &str = "hubs";
@@ -72,7 +71,7 @@ impl HubConfig {
     /// Restricts `policy` so that the relays that peers announce are not dialled, if the endpoint
     /// uses its relay transport only for its hubs.
     pub(crate) fn restrict(&self, policy: AddressPolicy) -> AddressPolicy {
-        self.hubs.iter().fold(policy, AddressPolicy::through)
+        self.hubs.iter().fold(policy, |policy, hubs| policy.through(&hubs.list()))
     }
 
     /// Removes the relays that the endpoint must not dial from the addresses of bootstrap peers.

@@ -12,6 +12,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use id_core::{Bucket, Rate};
 use id_proto::iroh_base::{EndpointAddr, PublicKey, SecretKey};
 use iroh::{
     Endpoint,
@@ -22,8 +23,6 @@ use tokio::{
     sync::broadcast,
     time::{Instant, timeout},
 };
-
-use crate::core::{Bucket, Rate};
 
 /// The ALPN of a knock. A response appends the id.
 pub(crate) const ALPN: &[u8] = b"id/knock/1";

@@ -6,15 +6,13 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::StreamExt;
+use id_core::{View, with_jitter};
 use id_proto::iroh_base::RelayUrl;
 use iroh::{Endpoint, Watcher, endpoint::RelayStatus};
 use tokio::{sync::watch, time::sleep_until};
 use tracing::warn;
 
-use crate::{
-    core::{View, with_jitter},
-    net::{Clock, interfaces::NameServers},
-};
+use crate::net::{Clock, interfaces::NameServers};
 
 /// Time without a relay before the first measurement. Origin: iroh reconnects to a working relay
 /// within two round trips.

@@ -1,8 +1,7 @@
 //! Counters and status lines that gossip and bootstrap write, and `status` and metrics read.
 
+use id_core::{Counts, named, standing::DhtContact};
 use tokio::sync::watch;
-
-use crate::core::{Counts, counters::named, standing::DhtContact};
 
 /// The status of a channel that is not in use.
 pub(crate) const DISABLED: &str = "disabled";

@@ -214,7 +214,7 @@ mod faults {
         }
 
         /// Waits until a task of this name has started, since its last injected panic.
-        pub async fn started(&self, name: &str) {
+        pub async fn wait_until_started(&self, name: &str) {
             let mut tasks = self.faults.0.subscribe();
             let _ = tasks.wait_for(|tasks| tasks.iter().any(|it| it.0 == name)).await;
         }

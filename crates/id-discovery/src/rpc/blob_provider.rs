@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use id_core::Counts;
 use id_proto::{BlobHash, iroh_base::PublicKey, version::BLOBS_NO_SPACE};
 use iroh::{
     endpoint::{Accepting, Connection, RecvStream, SendStream, VarInt},
@@ -30,7 +31,6 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
-    core::Counts,
     net::refuse,
     rpc::{
         callers::{Busy, Callers, DONE, Host, Limits, Stream, ip_of},

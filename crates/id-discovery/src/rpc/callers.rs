@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use id_core::{Bucket, Counts, PeerBuckets, Rate, named, reconcile::MAX_QUERIES};
 use id_proto::{ErrorCode, iroh_base::PublicKey};
 use iroh::{
     TransportAddr,
@@ -23,10 +24,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{
-    core::{Bucket, Counts, PeerBuckets, Rate, counters::named, reconcile::MAX_QUERIES},
-    net::{Access, refuse, tracked},
-};
+use crate::net::{Access, refuse, tracked};
 
 /// The limits that apply to callers.
 #[derive(Debug, Clone)]

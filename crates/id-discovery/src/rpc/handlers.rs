@@ -6,6 +6,9 @@ use std::{
 };
 
 use id_client::{Client, local::socket::Audience};
+use id_core::{
+    Counts, Entitlements, KeyringHint, Named, Role, View, membership::stated, roster::Roster,
+};
 use id_proto::{
     About, BeaconRequest, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest,
     MembershipProof, MetaResponse, Network, NetworkTag, PeersPage, ReconcileRequest, StatesRequest,
@@ -23,10 +26,6 @@ use super::{
 #[cfg(feature = "blobs")]
 use crate::store::blobs::{Blobs, Passes};
 use crate::{
-    core::{
-        Counts, Entitlements, KeyringHint, Role, View, counters::Named, membership::stated,
-        roster::Roster,
-    },
     net::{Access, Clock, Evidence, GossipCount, Routes, hubs::HubConfig, status::Reports},
     rpc::operator::{self, OperatorQueue, Reloads},
 };

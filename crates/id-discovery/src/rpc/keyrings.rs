@@ -2,6 +2,10 @@
 
 use std::{iter, time::Instant};
 
+use id_core::{
+    keyring::{Caller, Refusal, Secrets},
+    trust::Change,
+};
 use id_proto::{
     ChangeRosterRequest, ChangeSecretsRequest, ErrorCode, JoinRequest, KeyringRequest,
     MetaResponse, SignedKeyring, SyncRequest,
@@ -17,10 +21,6 @@ use super::{
     handlers::not_a_member,
     networks::Networks,
     secrets::{KeyringResponse, SecretsHandle},
-};
-use crate::core::{
-    keyring::{Caller, Refusal, Secrets},
-    trust::Change,
 };
 
 /// Longest chunk of a keyring, in bytes. Origin: fits into a page with its overhead.

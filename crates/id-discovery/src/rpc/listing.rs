@@ -2,8 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use id_core::{
+    View,
+    standing::{Channels, Listing},
+};
 use id_proto::{
-    ErrorCode, IdRange, MembershipProof, MetaResponse, NetworkTag, SignedAnnouncement,
+    ErrorCode, IdRange, MembershipProof, MetaResponse, NetworkTag, SignedAnnouncement, Standing,
     iroh_base::PublicKey,
 };
 use irpc::channel::{SendError, mpsc};
@@ -15,10 +19,6 @@ use super::{
     dispatch::{send_items, send_partial},
     handlers::not_a_member,
     is_guest,
-};
-use crate::core::{
-    View,
-    standing::{Channels, Listing, Standing},
 };
 
 /// Maximum number of entries that a node requests in a sync. Clients of all releases request more,

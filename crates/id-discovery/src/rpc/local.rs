@@ -6,6 +6,7 @@
 use std::{io, net::Ipv4Addr, sync::atomic::Ordering, time::Duration};
 
 use id_client::{frame::write_frame, local::socket::Audience};
+use id_core::{Counts, Rate};
 use id_proto::{ErrorCode, MetaRequest, MetaResponse};
 use irpc::channel::{SendError, mpsc, oneshot};
 use tokio::{io::AsyncWrite, time::timeout};
@@ -15,7 +16,6 @@ use super::{
     dispatch::{Message, PAGE_TIMEOUT, route, undecodable},
     networks::Networks,
 };
-use crate::core::{Counts, Rate};
 
 /// The server of one socket's requests. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -93,6 +93,7 @@ fn admit(
         MetaRequest::States(it) => Message::States((it, pages).into()),
         MetaRequest::Tags(it) => Message::Tags((it, pages).into()),
         MetaRequest::Paths(it) => Message::Paths((it, pages).into()),
+        MetaRequest::Watch(it) => Message::Watch((it, pages).into()),
         MetaRequest::Snapshot(it) if is_owner || it.held.is_none() => {
             Message::Snapshot((it, pages).into())
         }

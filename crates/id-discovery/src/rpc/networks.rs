@@ -8,13 +8,11 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use id_core::{Role, keyring::Secrets};
 use id_proto::{MembershipProof, NetworkTag, iroh_base::PublicKey};
 
 use super::{Responder, SecretsHandle, is_guest};
-use crate::{
-    core::{Role, keyring::Secrets},
-    net::Access,
-};
+use crate::net::Access;
 
 /// The networks that an endpoint is in. Cheap to clone.
 #[derive(Debug, Clone, Default)]

@@ -6,16 +6,15 @@ use std::{
     time::Duration,
 };
 
+use id_core::{
+    View,
+    membership::{Refusal, Verdict},
+};
 use id_proto::{
     DiscoverReport, DiscoverRequest, NetworkTag, Word,
     iroh_base::{PublicKey, TransportAddr},
 };
 use tokio::sync::{mpsc, oneshot};
-
-use crate::core::{
-    View,
-    membership::{Refusal, Verdict},
-};
 
 /// Capacity of the queue to the actor; further callers wait. Origin: a request takes it about a
 /// millisecond, for twenty signatures.

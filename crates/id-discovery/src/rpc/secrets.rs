@@ -2,19 +2,17 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use id_core::{
+    KeyringHint, View,
+    keyring::{Caller, Refusal, Secrets},
+    trust::{Change, Reply},
+};
 use id_proto::{
     KeyringRequest, SignedKeyring, SyncRequest, iroh_base::PublicKey, roster::SyncResponse,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::{
-    core::{
-        KeyringHint, View,
-        keyring::{Caller, Refusal, Secrets},
-        trust::{Change, Reply},
-    },
-    net::{Clock, KeyringHints},
-};
+use crate::net::{Clock, KeyringHints};
 
 /// A change, and the channel for its result.
 pub(crate) type ChangeRequest = (Change, oneshot::Sender<Reply>);

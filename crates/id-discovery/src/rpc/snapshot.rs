@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use id_core::{View, membership::stated};
 use id_proto::{
     HeldAge, HeldParts, IdRange, MetaResponse, SnapshotItem, SnapshotRequest, TableHashes,
     iroh_base::PublicKey,
@@ -14,7 +15,6 @@ use super::{
     dispatch::{send_items, send_partial},
     listing::{TableQuery, still_filling},
 };
-use crate::core::{View, membership::stated};
 
 impl Responder {
     pub(super) async fn snapshot(

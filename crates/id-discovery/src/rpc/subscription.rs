@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
+use id_core::View;
 use id_proto::PeerEvent;
 use tokio::sync::{broadcast, oneshot};
-
-use crate::core::View;
 
 /// A request to start or to renew a subscription.
 #[derive(Debug)]

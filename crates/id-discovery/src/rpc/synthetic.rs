@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use id_core::{
+    Counts, Role, View,
+    membership::{Entry, Knowledge, Stats},
+};
 use id_proto::{Network, SignedAnnouncement};
 #[cfg(feature = "daemon")]
 use iroh::metrics::EndpointMetrics;
@@ -9,10 +13,6 @@ use tokio::sync::watch;
 
 use super::Responder;
 use crate::{
-    core::{
-        Counts, Role, View,
-        membership::{Entry, Stats, view::Knowledge},
-    },
     net::{Access, Clock, Evidence, Routes, status::Reports},
     rpc::operator::{self, Reloads},
 };
@@ -22,9 +22,8 @@ use crate::{
 pub(crate) fn responder(own: SignedAnnouncement, peers: Vec<SignedAnnouncement>) -> Responder {
     use std::time::Duration;
 
+    use id_core::membership::Moment;
     use id_proto::Source;
-
-    use crate::core::membership::Moment;
 
     let heard = |announcement: SignedAnnouncement| {
         let introducer = announcement.node_id;

@@ -10,6 +10,7 @@ use std::{collections::BTreeSet, fs, process::Command, time::Instant};
 
 use futures::TryStreamExt;
 use id_client::{Client, frame::read_frame};
+use id_core::{AccessList, Counts, Rate};
 use id_proto::{
     ChangeSecretsRequest, DiscoverRequest, ErrorCode, Exclusion, ListPeersRequest, MetaRequest,
     MetaResponse, Network, PeerAnnouncement, PeerEntry, PeersPage, SecretChange,
@@ -26,7 +27,6 @@ use super::{
     *,
 };
 use crate::{
-    core::{AccessList, Counts, Rate},
     net::Access,
     testing::{announcement_with as sign, endpoint as bind_on_loopback},
 };

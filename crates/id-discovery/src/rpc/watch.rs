@@ -10,6 +10,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use id_core::{View, membership::stated};
 use id_proto::{
     ErrorCode, MembershipProof, MetaResponse, NetworkTag, Peer, PeerEvent, PeersPage, WatchItem,
     WatchRequest, iroh_base::PublicKey, limits::MAX_SECRETS,
@@ -34,7 +35,6 @@ use super::{
     networks::Networks,
     subscription::{Subscribe, Subscription},
 };
-use crate::core::{View, membership::stated};
 
 /// Interval between heartbeats. Origin: protocol.md.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -260,7 +260,7 @@ impl Watcher<'_> {
     async fn push_snapshot(&mut self, whole: &Arc<View>, parts: &[Part]) -> Result<(), End> {
         let Part { node, view } = &parts[0];
         // Like `Status`, this also counts the peers whose tags the caller has not named.
-        let counted = whole.under(node.network.tag(), |_| true).unwrap_or_else(|| view.clone());
+        let counted = node.part_for(self.caller, whole, |_| true).unwrap_or_else(|| view.clone());
         let status = node.status_report(self.caller, &counted, whole).encode();
         self.push(&WatchItem::Status(&status).encode()).await?;
         self.push_peer("", &Peer::new(view.own.clone())).await?;
@@ -351,7 +351,7 @@ impl Watcher<'_> {
         if !node.view.same_channel(&self.node.view) || !node.admits(self.caller, proof.copied()) {
             return None;
         }
-        let view = whole.under(node.network.tag(), |it| self.former.contains(&it))?;
+        let view = node.part_for(self.caller, whole, |it| self.former.contains(&it))?;
         let is_accepted = Arc::ptr_eq(&view, whole) || whole.accepts(node.network.tag());
         is_accepted.then_some(Part { node, view })
     }

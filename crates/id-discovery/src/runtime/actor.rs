@@ -15,8 +15,14 @@ use std::{
 };
 
 use futures::{StreamExt, future::join_all};
+use id_core::{
+    KeyringHint, View,
+    gossip::Notice,
+    membership::{self, Checkpoints, DialReason, Entry, News, OwnFacts},
+    overlay::{Core, Input, Output, Source},
+};
 use id_proto::{
-    NetworkTag, Seed,
+    NetworkTag, PeerEvent, Seed,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use iroh_gossip::api::Event as GossipEvent;
@@ -37,12 +43,7 @@ pub(crate) use self::{
 };
 use crate::{
     bootstrap,
-    core::{
-        KeyringHint, PeerEvent, View,
-        membership::{self, Checkpoints, DialReason, Entry, News, OwnFacts},
-        overlay::{Core, Input, Output, Source},
-    },
-    gossip::{self, Notice, TopicCommand},
+    gossip::{self, TopicCommand},
     net::{Context, KeyringHints, tracked},
     rpc::{
         Responder,
@@ -471,7 +472,7 @@ impl Actor {
         self.note_listed(&entry.announcement);
         let addr = self.context.routes.with_last_addr(self.members().dialable(&entry.announcement));
         self.context.address_book.set_listed(entry, self.with_configured(addr));
-        // Send a hint only for a newer keyring, because each hint wakes the rotation task, which
+        // Send a hint only for a newer keyring, because each hint wakes the trust task, which
         // then reads the whole table.
         let is_newer = |version: &u64| Some(*version) > self.members().keyring();
         if let Some(version) = entry.announcement.keyring().filter(is_newer) {

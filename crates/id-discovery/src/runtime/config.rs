@@ -3,18 +3,18 @@
 use std::{mem::replace, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
+use id_core::{FailureTimeout, Role, membership::MembershipConfig, overlay::Input};
 use id_proto::{
     HostPort, Network, Seed, Tags,
     iroh_base::{EndpointAddr, RelayUrl},
     limits::{DEFAULT_FAILURE_TIMEOUT, DEFAULT_REMEMBER_GONE},
 };
 
-use super::{error::NodeError, rotation::Rotation};
+use super::{error::NodeError, node::Node};
 #[cfg(feature = "blobs")]
 use crate::store::blobs::BlobStore;
 use crate::{
     bootstrap::DhtBootstrap,
-    core::{Role, failure_detector::FailureTimeout, membership::MembershipConfig, overlay::Input},
     net::{AnnounceAddrs, HostConfig, hosts::MAX_SEEDS},
     store::data_dir::DataDir,
 };
@@ -155,7 +155,7 @@ pub(crate) struct Running {
 impl Running {
     /// Completes the start of `node` with `config`. It has started with the fields that its first
     /// announcement and its first dials need, and with the defaults of the others.
-    pub(crate) async fn start(node: &Rotation, config: NodeConfig) -> Result<Self, NodeError> {
+    pub(crate) async fn start(node: &Node, config: NodeConfig) -> Result<Self, NodeError> {
         let NodeConfig { name, tags, bootstrap, seeds, membership, network, .. } = config.clone();
         let started =
             NodeConfig { name, tags, bootstrap, seeds, membership, ..NodeConfig::new(network) };
@@ -167,7 +167,7 @@ impl Running {
     /// Validates a change, and passes on to `node` each field that differs and can change.
     pub(crate) async fn change(
         &mut self,
-        node: &Rotation,
+        node: &Node,
         change: impl FnOnce(&mut NodeConfig),
     ) -> Result<(), NodeError> {
         let mut new = self.config.clone();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use id_proto::TagError;
 
-use super::rotation::enrolment::EnrolError;
+use super::node::enrolment::EnrolError;
 use crate::net::advertise::AdvertiseError;
 
 /// An error starting or configuring a node. The endpoint stays open.

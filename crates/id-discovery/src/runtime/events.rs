@@ -8,13 +8,14 @@ use std::{
 };
 
 use futures::{Stream, StreamExt, stream};
+use id_core::View;
+use id_proto::PeerEvent;
 use tokio::sync::{
     broadcast::{self, error::RecvError},
     mpsc,
 };
 
 use crate::{
-    core::{PeerEvent, View},
     net::peer_ip::seen_from_here,
     rpc::subscription::{Subscribe, Subscription},
 };
@@ -104,13 +105,11 @@ impl EventSender {
 mod tests {
     use std::time::Duration;
 
+    use id_core::membership::{Entry, Moment};
     use id_proto::{Network, PeerAnnouncement, SignedAnnouncement, Source, iroh_base::SecretKey};
 
     use super::*;
-    use crate::{
-        core::membership::{Entry, Moment},
-        rpc::synthetic::responder_of,
-    };
+    use crate::rpc::synthetic::responder_of;
 
     /// Returns a view with peer 1.
     fn view() -> Arc<View> {

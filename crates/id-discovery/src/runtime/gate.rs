@@ -10,6 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use id_client::FailKind;
+use id_core::View;
 use id_proto::{hub, iroh_base::PublicKey};
 use iroh::{
     endpoint::{ConnectError, Connection, VarInt, WeakConnectionHandle},
@@ -21,10 +22,7 @@ use tokio::{
 };
 use tracing::debug;
 
-use crate::{
-    core::View,
-    net::{Context, contain},
-};
+use crate::net::{Context, contain};
 
 /// The QUIC error code that closes the connection of a peer that is not a member, or no longer.
 pub const NOT_A_MEMBER: u32 = 403;

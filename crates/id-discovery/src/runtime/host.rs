@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use id_client::AddressPolicy;
+use id_core::{Counts, Role};
+use id_proto::RegisterError;
 use iroh::{
     Endpoint,
     protocol::{IncomingFilter, RouterBuilder},
@@ -24,7 +26,6 @@ use super::{
     registration::{EndpointClaim, Filter, Handlers, Registration},
 };
 use crate::{
-    core::{Counts, RegisterError, Role},
     gossip::{GossipHandler, Topics},
     net::{Advertiser, Clock, Supervisor, canary, context::Addresses, hubs::RelayCounts},
     rpc::{callers::Busy, networks::Networks},

@@ -4,6 +4,7 @@ mod start;
 
 use std::{sync::Arc, time::Duration};
 
+use id_core::{View, overlay::Input};
 use id_proto::{
     Network, Seed, Ticket,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
@@ -22,7 +23,6 @@ use super::{
     events::PeerEvents,
 };
 use crate::{
-    core::{View, overlay::Input},
     net::{AnnounceAddrs, Context, address_book::LookupGuard, hosts::MAX_SEEDS},
     rpc::{Responder, subscription::Subscribe},
 };

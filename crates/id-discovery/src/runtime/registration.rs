@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use id_proto::version::META_ALPN;
+use id_core::{Counts, Role};
+use id_proto::{PeerEvent, RegisterError, version::META_ALPN};
 use iroh::{
     Endpoint, PublicKey,
     endpoint::{Accepting, Connection, Incoming, IncomingAddr, LocalTransportAddr, VarInt},
@@ -29,7 +30,6 @@ use super::acceptor::offered;
 #[cfg(feature = "blobs")]
 use crate::rpc::Provider;
 use crate::{
-    core::{Counts, PeerEvent, RegisterError, Role},
     gossip::GossipHandler,
     net::{Supervisor, knock::Knocks},
     rpc::{Service, callers::Busy, networks::Networks},

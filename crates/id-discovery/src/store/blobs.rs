@@ -28,6 +28,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use id_core::make_room;
 use id_proto::{
     BlobHash, BlobKey, BlobName, FileMode, IfTaken, NameChange, NamedBlob, NamedFile,
     iroh_base::PublicKey,
@@ -43,7 +44,6 @@ use self::{
     open_store::OpenStore,
     writer::{Job, NameCommand, Writer},
 };
-use crate::core::make_room;
 
 /// Capacity of the writer's queue; further callers wait. Origin: a guess; one batch writes them
 /// all.

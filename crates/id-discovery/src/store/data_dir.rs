@@ -73,6 +73,7 @@ pub use id_client::local::{
 };
 #[cfg(feature = "daemon")]
 pub use id_client::local::{RuntimeFile, RuntimeFileError, as_created, default_data_dir};
+pub use id_core::keyring::SecretHistory;
 use id_proto::{NetworkTag, SignedAnnouncement};
 
 #[cfg(feature = "blobs")]
@@ -88,7 +89,6 @@ pub use self::roster::{has_roster, roster};
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
 pub use self::saved_settings::SavedSettingsFile;
-pub use crate::core::keyring::history::SecretHistory;
 
 /// A node's data directory, which keeps its identity and its peers across restarts.
 ///

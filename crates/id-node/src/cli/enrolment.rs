@@ -1,6 +1,6 @@
 //! `init`, `join` and `leave`: change the network of the data directory, and say what happened.
 //!
-//! [`Stored::transition`] decides what each command does in each state.
+//! [`Stored::action_for`] decides what each command does in each state.
 
 mod confirmation;
 mod flags;
@@ -22,7 +22,7 @@ use id_discovery::{
     DataDir,
     daemon::{
         Roster, data_dir,
-        enrolment::{self, Request, Stored, Transition},
+        enrolment::{self, EnrolAction, Request, Stored},
         text,
     },
 };
@@ -35,15 +35,13 @@ pub(crate) use self::{
     flags::{report_failure, save_at_start},
     invitation::follow_file,
 };
+use id_discovery::Relay;
+use id_settings::{Enrolment, Given, LogFormat, Settings, Start, system_service};
+
 use super::{
     logging,
     saved::{self, Snapshot},
     target,
-};
-use crate::{
-    endpoint::Relay,
-    settings::{self, Enrolment, Given, LogFormat, Settings, Start},
-    system_service,
 };
 
 /// A validated subcommand.
@@ -123,7 +121,7 @@ impl Plan {
             Self::Init { topic, target } => init(&topic, &target)?,
             Self::Join(join) => return join.perform(),
             Self::Stay(target) => {
-                target.finish("", &Snapshot::take(&target.path)?, &Transition::Stay)?
+                target.finish("", &Snapshot::take(&target.path)?, &EnrolAction::Stay)?
             }
             Self::Leave { path, confirmation, service } => {
                 leave(&path, confirmation)?;
@@ -161,13 +159,13 @@ pub(crate) fn log_format(given: &Given) -> LogFormat {
 
 fn init(topic: &str, target: &Target) -> Result<()> {
     let before = Snapshot::take(&target.path)?;
-    let transition = before.stored.transition(Request::Init(topic));
-    if transition != Transition::Stay {
-        let dir = target.open(&before.stored, &transition)?;
-        enrolment::found(&dir, topic, target.settings.live.name.clone())?;
+    let action = before.stored.action_for(Request::Init(topic));
+    if action != EnrolAction::Stay {
+        let dir = target.open(&before.stored, &action)?;
+        enrolment::found(&dir, topic, target.settings.name.clone())?;
     }
-    target.finish("founded", &before, &transition)?;
-    if matches!(transition, Transition::Enter | Transition::Replace) {
+    target.finish("founded", &before, &action)?;
+    if matches!(action, EnrolAction::Enter | EnrolAction::Replace) {
         let start = if target.starts { "" } else { "start the node, and " };
         logging::note(&format!("next: {start}add a machine with `id-cli invite --name NAME`"));
     }
@@ -178,7 +176,7 @@ fn leave(path: &Path, confirmation: Confirmation) -> Result<()> {
     super::owner::adopt(path);
     let before = Snapshot::take(path)?;
     let stored = &before.stored;
-    if stored.transition(Request::Leave) == Transition::Stay {
+    if stored.action_for(Request::Leave) == EnrolAction::Stay {
         logging::note(&format!("{} is in no private network", path.display()));
         return Ok(());
     }
@@ -250,7 +248,7 @@ impl Target {
         let is_repeated =
             stored.as_ref().zip(invitation).is_some_and(|(it, used)| join::may_have_used(it, used));
         if given.flags_to_save().is_empty() && !is_repeated {
-            given.keep_saved();
+            given.disable_saving();
         }
         let stored = stored.filter(is_wanted);
         let settings =
@@ -269,7 +267,7 @@ impl Target {
 
     /// Returns the target of a `join` without an invitation; `why` explains why there is none.
     /// Fails unless the node is already a member.
-    fn of_member(given: &mut Given, args: &settings::Join, why: &str) -> Result<Self> {
+    fn of_member(given: &mut Given, args: &id_settings::Join, why: &str) -> Result<Self> {
         let dir = Settings::data_dir_of(given);
         let stored = dir.as_deref().map(Stored::read).transpose()?;
         let is_member =
@@ -281,18 +279,18 @@ impl Target {
         Self::new(given, &args.start, None, |_| true)
     }
 
-    /// Locks the directory for `transition`.
-    fn open(&self, before: &Stored, transition: &Transition) -> Result<Arc<DataDir>> {
+    /// Locks the directory for `action`.
+    fn open(&self, before: &Stored, action: &EnrolAction) -> Result<Arc<DataDir>> {
         let dir = DataDir::open(&self.path)?;
-        if self.replaces(transition) {
+        if self.replaces(action) {
             self.confirmation.before_switch(before, &self.path)?;
         }
         Ok(dir.into())
     }
 
-    fn replaces(&self, transition: &Transition) -> bool {
-        *transition == Transition::Replace
-            || matches!(transition, Transition::Resume(from) if *from != self.path)
+    fn replaces(&self, action: &EnrolAction) -> bool {
+        *action == EnrolAction::Replace
+            || matches!(action, EnrolAction::Resume(from) if *from != self.path)
     }
 
     /// Saves the default settings for a new network: `serve-relay` for its founder, or the relays
@@ -313,9 +311,9 @@ impl Target {
     }
 
     /// Brings the saved settings in line with the new state, and reports it.
-    fn finish(&self, verb: &str, before: &Snapshot, transition: &Transition) -> Result<()> {
+    fn finish(&self, verb: &str, before: &Snapshot, action: &EnrolAction) -> Result<()> {
         let after = Stored::read(&self.path)?;
-        if *transition != Transition::Stay && !after.continues(&before.stored) {
+        if *action != EnrolAction::Stay && !after.continues(&before.stored) {
             if let Some(topic) = before.stored.topic() {
                 let kept = self.path.join("previous-*");
                 logging::note(&format!(
@@ -338,10 +336,10 @@ impl Target {
             logging::note(&format!("prepared the data directory {}", self.path.display()));
         }
         target::passed_over(self.settings.layers.given()).inspect(|dir| report_unchanged(dir));
-        let verb = match transition {
-            Transition::Stay => "already in",
+        let verb = match action {
+            EnrolAction::Stay => "already in",
             _ if !after.is_entitled() => "rejoining",
-            Transition::Resume(_) => "back in",
+            EnrolAction::Resume(_) => "back in",
             _ => verb,
         };
         let name = name.map(|name| format!(" as {name}")).unwrap_or_default();

@@ -4,8 +4,7 @@ use std::io::{self, ErrorKind};
 
 use anyhow::{Error, anyhow};
 use id_discovery::DataDirError;
-
-use crate::settings::Layers;
+use id_settings::Layers;
 
 /// Appends a hint to errors for which one is known.
 pub(crate) fn with_hint(error: Error) -> Error {

@@ -14,19 +14,14 @@ use std::{
 
 use anyhow::Result;
 use id_discovery::daemon::text::without_tickets;
+use id_settings::{LogFormat, LogLevel};
+use id_terminal::{OutputQueue, RelayLogFilter, is_coloured};
 use serde_json::{Value, json};
 use tracing_subscriber::{
     EnvFilter, Registry, fmt,
     layer::SubscriberExt,
     reload::{self, Handle},
     util::SubscriberInitExt,
-};
-
-use crate::{
-    endpoint::RelayLogFilter,
-    output_queue::OutputQueue,
-    settings::{LogFormat, LogLevel},
-    terminal::is_coloured,
 };
 
 static STDERR: LazyLock<OutputQueue> = LazyLock::new(|| OutputQueue::spawn(stderr(), dropped_line));

@@ -8,9 +8,9 @@ use id_discovery::{
         enrolment::{self, Stored},
     },
 };
+use id_settings::Settings;
 
 use super::{logging::note, saved::Snapshot, warnings};
-use crate::settings::Settings;
 
 /// Records the network of `settings` in `dir`. Returns the settings to run with, which differ if the
 /// saved ones have left or returned with their network.
@@ -19,7 +19,8 @@ pub(crate) fn enter(settings: &Settings, dir: &DataDir) -> Result<Settings> {
     let (last, before) = (last_network(path)?, Snapshot::take(path)?);
     let secrets = settings.secrets(settings.network.clone())?;
     let mut given = secrets.accepted.iter().chain([&secrets.network]);
-    let is_unknown = !given.any(|it| before.stored.knows(it) || before.stored.has_left(it));
+    let is_unknown =
+        !given.any(|it| before.stored.has_held_secret(it) || before.stored.has_left(it));
     let (network, is_replaced) = enrolment::start(dir, &secrets)?;
     let is_changed = last != Some(network.invitation());
     if is_changed && let Some(last) = last {

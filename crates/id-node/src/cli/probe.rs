@@ -9,9 +9,9 @@ use std::{
 };
 
 use id_discovery::daemon::data_dir::{RuntimeFile, is_locked};
+use id_settings::{Listen, Settings};
 
 use super::{hints::bind_advice, reload::Response, target};
-use crate::{http::Listen, settings::Settings};
 
 #[derive(Clone, Copy)]
 enum Protocol {

@@ -56,7 +56,7 @@ pub(crate) struct Reloader<'a> {
     /// The address of the HTTP server.
     listening: cli::listeners::Listening,
     /// The settings at startup, by key.
-    started: Values,
+    at_startup: Values,
     /// The last valid settings.
     last: Settings,
     outcome: Outcome,
@@ -73,14 +73,14 @@ impl<'a> Reloader<'a> {
         listening: cli::listeners::Listening,
         settings: Settings,
     ) -> Self {
-        let started = values(&settings);
+        let at_startup = values(&settings);
         Self {
             node,
             services,
             dir,
             logger,
             listening,
-            started,
+            at_startup,
             last: settings,
             outcome: Outcome::default(),
             published: watch::Sender::default(),
@@ -166,7 +166,7 @@ impl<'a> Reloader<'a> {
     async fn apply(&mut self, new: Settings, access: AccessList, next: Result<Network>) {
         let (before, after) = (values(&self.last), values(&new));
         let mut changed = differing(&before, &after, is_live);
-        let mut stale = differing(&self.started, &after, |key| !is_live(key));
+        let mut stale = differing(&self.at_startup, &after, |key| !is_live(key));
         self.change_secrets(&new, next, &mut stale).await;
         let secrets = differing(&before, &after, |key| key.starts_with("topic-secret"));
         changed.extend(secrets.into_iter().filter(|key| !stale.contains(key)));

@@ -7,9 +7,9 @@ use id_discovery::daemon::{
     data_dir::{SavedSettingsFile, last_network},
     enrolment::Stored,
 };
+use id_settings::Saved;
 
 use super::logging::note;
-use crate::settings::Saved;
 
 /// A change of the saved settings. Other processes wait until it is dropped.
 pub(crate) struct Update {

@@ -8,6 +8,7 @@ use std::{
 };
 
 use id_discovery::daemon::membership::View;
+use id_terminal::OutputQueue;
 use sd_notify::NotifyState;
 use tokio::{
     sync::watch::Receiver,
@@ -16,7 +17,7 @@ use tokio::{
 use tracing::warn;
 
 use super::reload::Outcome;
-use crate::{Node, output_queue::OutputQueue};
+use crate::Node;
 
 /// Minimum interval between status lines. Origin: a guess; people read them.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,10 +6,11 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use id_settings::Settings;
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::{listeners::local_addr, logging, warnings::describe_network};
-use crate::{Node, http::HttpServer, settings::Settings};
+use crate::{Node, http::HttpServer};
 
 /// Time after which the start continues beside a blocked stdout. Origin: a guess; a closed one fails
 /// at once.

@@ -7,11 +7,7 @@ use id_discovery::daemon::{
     data_dir::{RuntimeFile, is_locked, is_used},
     enrolment::Stored,
 };
-
-use crate::{
-    settings::{Given, Settings},
-    system_service,
-};
+use id_settings::{Given, Settings, system_service};
 
 /// Returns the settings of the node that `config` means: a running one, else the only one that was
 /// set up. The user's own comes first, as for `id-cli`.

@@ -2,9 +2,8 @@
 
 use id_discovery::daemon::Member;
 use id_proto::{DEFAULT_TOPIC, Invitation, Network, Tags};
+use id_settings::{LanOnly, Settings, named_like_settings};
 use tracing::warn;
-
-use crate::settings::{LanOnly, Settings, named_like_settings};
 
 /// Describes the network for the `network:` startup line, which scripts parse.
 pub(crate) fn describe_network(network: &Network) -> &'static str {
@@ -84,7 +83,7 @@ pub(crate) fn warn_of_ignored(settings: &Settings) {
 pub(crate) fn ignored_name(settings: &Settings, member: Option<&Member>) -> Option<String> {
     let actual = member?.name.as_deref();
     let (wanted, actual) =
-        settings.layers.options.name.as_ref().and(settings.live.name.as_deref()).zip(actual)?;
+        settings.layers.options.name.as_ref().and(settings.name.as_deref()).zip(actual)?;
     (wanted != actual).then(|| {
         format!(
             "the name {wanted} has no effect, because the roster calls this machine {actual}: an operator \

@@ -151,7 +151,7 @@ pub(super) fn written(render: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Ve
     out
 }
 
-const TOOL: Tool = Tool::new(env!("CARGO_PKG_NAME"), crate::VERSION);
+const TOOL: Tool = Tool::new(env!("CARGO_PKG_NAME"), id_settings::VERSION);
 
 /// Returns the node's current view as a document, with its tags and gone peers.
 pub(in crate::http) fn listing(node: &ServerState) -> Document {

@@ -191,7 +191,7 @@ impl IdMetrics {
         metrics.record_services(node);
         metrics.record_hubs(node);
         metrics.record_invitations(node);
-        let version = ByVersion { version: crate::VERSION };
+        let version = ByVersion { version: id_settings::VERSION };
         metrics.build_info.get_or_create(&version).set(1);
         metrics
     }

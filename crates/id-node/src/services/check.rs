@@ -7,6 +7,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use id_proto::services::ServiceName;
+use id_settings::service::{Check, Spec};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep_until, timeout, timeout_at},
@@ -17,7 +18,6 @@ use super::{
     Shared,
     backend::Connector,
     registry::{Outcome, Registry},
-    spec::{Check, Spec},
 };
 
 /// Longest wait for the check that confirms a change, and for the next check of a closed port, which

@@ -15,6 +15,11 @@ use id_proto::{
         wire::{MEMBER_ALPN, Refusal},
     },
 };
+use id_streams::{
+    carrier::{self, Carrier},
+    splice::{self, End},
+    stream::QuicStream,
+};
 use iroh::endpoint::ConnectOptions;
 use rand::seq::SliceRandom;
 use tokio::{
@@ -25,13 +30,10 @@ use tracing::debug;
 
 use super::{
     Shared,
-    carrier::{self, Carrier},
     directory::Directory,
     liveness, lock,
     provide::Backend,
     race::{ATTEMPT_DELAY, first_ok},
-    splice::{self, End},
-    stream::QuicStream,
 };
 
 /// Timeout for opening a stream, including the attempts at all instances. Origin: it equals the

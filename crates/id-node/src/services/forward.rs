@@ -7,6 +7,7 @@ use id_proto::services::{
     Principal, ServiceName,
     wire::{Refusal, Response},
 };
+use id_streams::{handover::Output, splice::End, stream::write_message};
 use tokio::{
     net::{TcpListener, TcpSocket},
     sync::mpsc,
@@ -15,7 +16,7 @@ use tokio::{
 };
 use tracing::debug;
 
-use super::{MAX_CONNECTIONS, Shared, dial, handover::Output, splice::End, stream::write_message};
+use super::{MAX_CONNECTIONS, Shared, dial};
 
 /// The ports on which only a privileged process may listen.
 const PRIVILEGED_PORTS: Range<u16> = if cfg!(unix) { 1..1024 } else { 0..0 };

@@ -1,6 +1,6 @@
 //! The protocol by which a program on this machine uses the node's identity.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, sync::Arc};
 
 use anyhow::{Result, bail, ensure};
 use id_proto::{
@@ -9,6 +9,12 @@ use id_proto::{
         Offer, ServiceName,
         wire::{Credential, Refusal, Request, Response},
     },
+};
+use id_streams::{
+    REQUEST_TIMEOUT,
+    carrier::Carrier,
+    handover::{Channel, Output},
+    stream::{QuicStream, write_message},
 };
 use iroh::{
     endpoint::Connection,
@@ -20,17 +26,11 @@ use tracing::info;
 use super::{
     Shared,
     access::is_same,
-    carrier::Carrier,
     dial::{self, Upstream},
     forward::{self, Caller, Target},
-    handover::{Channel, Output},
     lock,
-    stream::{QuicStream, write_message},
 };
 
-/// Timeout for the handshake and for receiving the request. Origin: it equals the timeout of other
-/// requests.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of programs that have not sent their request yet. Origin: a guess.
 const MAX_PENDING: usize = 512;
 
@@ -58,7 +58,7 @@ impl ProtocolHandler for Handler {
             }
             io::Result::Ok(key.map(|key| (stream, key, request, wants_handover)))
         };
-        let read = timeout(TIMEOUT, read).await.map_err(io::Error::from)??;
+        let read = timeout(REQUEST_TIMEOUT, read).await.map_err(io::Error::from)??;
         let Some((stream, key, request, wants_handover)) = read else { return Ok(()) };
         drop(pending);
         carrier.admit();
@@ -108,7 +108,7 @@ impl Handler {
             return stream.end_with(&Response::Refused(Refusal::Busy)).await;
         };
         let mut channel = match wants_handover {
-            true => timeout(TIMEOUT, Channel::hand_over(stream)).await??,
+            true => timeout(REQUEST_TIMEOUT, Channel::hand_over(stream)).await??,
             false => Channel::Quic(stream),
         };
         let (mut output, closed) = channel.split();

@@ -10,6 +10,11 @@ use id_proto::{
     iroh_base::PublicKey,
     services::{ServiceName, wire::Refusal},
 };
+use id_streams::{
+    carrier::Carrier,
+    splice::{self, End},
+    stream::{QuicStream, invalid},
+};
 use iroh::{
     endpoint::Connection,
     protocol::{AcceptError, ProtocolHandler},
@@ -17,14 +22,7 @@ use iroh::{
 use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 use tracing::{debug, warn};
 
-use super::{
-    MAX_CONNECTIONS, REVIEW_INTERVAL, Shared,
-    carrier::Carrier,
-    check, liveness,
-    metrics::Counters,
-    splice::{self, End},
-    stream::{QuicStream, invalid},
-};
+use super::{MAX_CONNECTIONS, REVIEW_INTERVAL, Shared, check, liveness, metrics::Counters};
 
 /// Timeout for a request, and for the backend to accept. Origin: with a full listen queue, Linux
 /// repeats its SYN after 1, 3 and 7 s.

@@ -11,15 +11,9 @@ use id_proto::{
     iroh_base::PublicKey,
     services::{Health, Principal, ServiceName, unchecked, wire::Refusal},
 };
+use id_settings::service::{Address, Check, Spec};
 
-use super::{
-    Config,
-    access::Identity,
-    backend::Address,
-    check::Trigger,
-    metrics::Counters,
-    spec::{Check, Spec},
-};
+use super::{Config, access::Identity, check::Trigger, metrics::Counters};
 
 /// Maximum number of characters of a check's error that are kept. Origin: two lines of a terminal.
 const MAX_ERROR_LEN: usize = 160;

@@ -16,10 +16,11 @@ use id_proto::{
         wire::{Instance, Listed, Response},
     },
 };
+use id_streams::stream::write_message;
 use iroh_metrics::Registry;
 use tokio::{io::AsyncWrite, time::sleep};
 
-use super::{JOIN_POLL, Shared, census::Census, metrics::ServiceMetrics, stream::write_message};
+use super::{JOIN_POLL, Shared, census::Census, metrics::ServiceMetrics};
 
 /// How long a listing waits for the missing hosts of services. Origin: `id-cli peers` waits as long
 /// by default, and a node usually gives up on a missing peer after 10 s.

@@ -9,10 +9,15 @@ use std::{
 };
 
 use futures::{FutureExt, future::join_all};
-use id_discovery::daemon::membership::{Entry, View};
+use id_discovery::{
+    Relay,
+    daemon::{
+        endpoint::{self, EndpointOptions},
+        membership::{Entry, View},
+    },
+};
 use id_node::{
     Node, NodeConfig,
-    endpoint::{self, EndpointOptions, Relay},
     id_client::id_proto::{Network, iroh_base::PublicKey},
     iroh::{Endpoint, EndpointAddr, SecretKey},
 };

@@ -5,10 +5,12 @@ use std::{
     time::Duration,
 };
 
-use id_discovery::Discovery;
+use id_discovery::{
+    Discovery,
+    daemon::endpoint::{self, EndpointOptions},
+};
 use id_node::{
     Node,
-    endpoint::{self, EndpointOptions},
     iroh::{Endpoint, protocol::Router},
 };
 

@@ -48,8 +48,9 @@ async fn only_a_members_valid_request_reaches_the_backend() {
 
         let request =
             Request::Connect { member: host.id().to_string(), service: "db".parse().unwrap() };
-        let mut local =
-            services::request(&bare, addr(&host), &SecretKey::generate(), &request).await.unwrap();
+        let mut local = id_streams::request(&bare, addr(&host), &SecretKey::generate(), &request)
+            .await
+            .unwrap();
         assert_eq!(local.read::<Response>().await.unwrap(), Response::Refused(Refusal::UnknownKey));
 
         let member = lab.node(through(&[&host], fast(private("ours")))).await;
@@ -75,7 +76,7 @@ async fn service_user_cannot_forward_a_privileged_port() {
         let forward = async |port: u16| {
             let (listen, service) = (([127, 0, 0, 1], port).into(), "web".parse().unwrap());
             let request = Request::Forward { listen, service, hosts: Vec::new() };
-            services::request(&program, addr(&node), &user, &request).await.unwrap()
+            id_streams::request(&program, addr(&node), &user, &request).await.unwrap()
         };
         for port in [1, 22, 1023] {
             let response = forward(port).await.read().await.unwrap();

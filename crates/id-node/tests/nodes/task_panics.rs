@@ -53,7 +53,7 @@ async fn critical_task_fails_the_node() {
             let node = node(lab, None).await;
             let server = serve(&node, "").await;
             assert_eq!(get(&server, "/livez").await.status, 200);
-            awaited(task, node.discovery().supervisor().started(task)).await;
+            awaited(task, node.discovery().supervisor().wait_until_started(task)).await;
             node.discovery().supervisor().inject_panic(task);
             assert_eq!(timeout(LIMIT, node.discovery().failed()).await.unwrap().task, task);
             awaited("the end of the events", node.events().count()).await;
@@ -73,12 +73,12 @@ async fn restarted_tasks_still_find_peers() {
         let (server, supervisor) = (serve(&first, "").await, first.discovery().supervisor());
         let all: BTreeSet<_> = CRITICAL.into_iter().chain(RESTARTED).collect();
         for task in &all {
-            awaited(task, supervisor.started(task)).await;
+            awaited(task, supervisor.wait_until_started(task)).await;
         }
         assert_eq!(supervisor.tasks(), all, "a task is missing from these tests");
         RESTARTED.into_iter().for_each(|task| supervisor.inject_panic(task));
         for task in RESTARTED {
-            timeout(LIMIT, supervisor.started(task)).await.expect(task);
+            timeout(LIMIT, supervisor.wait_until_started(task)).await.expect(task);
         }
         assert_eq!(get(&server, "/livez").await.status, 200);
         all_know_all(&[first, node(lab, dht()).await]).await;
@@ -91,7 +91,7 @@ async fn application_topic_fails_the_node() {
     lab(async |lab| {
         let id = Discovery::builder(lab.endpoint().await, Network::public()).spawn().await.unwrap();
         let mut topic = id.join_topic([7; 32], |_| true).unwrap();
-        awaited("the task", id.supervisor().started("topic")).await;
+        awaited("the task", id.supervisor().wait_until_started("topic")).await;
         id.supervisor().inject_panic("topic");
         assert_eq!(timeout(LIMIT, id.failed()).await.unwrap().task, "topic");
         assert_eq!(topic.next().await, None);

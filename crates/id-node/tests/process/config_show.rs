@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use id_node::{
-    id_client::id_proto::{Invitation, Network, Ticket, iroh_base::SecretKey},
-    settings::Options,
-};
+use id_node::id_client::id_proto::{Invitation, Network, Ticket, iroh_base::SecretKey};
+use id_settings::Options;
 use serde_json::{Value, json};
 
 use crate::lab::{Ended, IdNode, id_node};

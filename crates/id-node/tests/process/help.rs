@@ -45,7 +45,7 @@ async fn command_without_a_node_lists_only_the_options_that_select_one() {
 #[tokio::test]
 async fn version_matches_the_announced_one() {
     let version = id_node().arg("--version").run().await.stdout;
-    assert_eq!(version, format!("id-node {}\n", id_node::VERSION));
+    assert_eq!(version, format!("id-node {}\n", id_settings::VERSION));
 }
 
 #[tokio::test]

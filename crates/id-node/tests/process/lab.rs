@@ -8,10 +8,12 @@ use std::{
 };
 
 use futures::{TryStream, TryStreamExt, future::BoxFuture};
-use id_discovery::daemon::data_dir::RuntimeFile;
+use id_discovery::daemon::{
+    data_dir::RuntimeFile,
+    endpoint::{self, EndpointOptions},
+};
 use id_harness::{Process, Program};
 use id_node::{
-    endpoint::{self, EndpointOptions},
     id_client::{
         AskError, Client, Whoami,
         id_proto::{

@@ -13,10 +13,7 @@ use std::{
 
 use futures::TryStreamExt;
 use id_discovery::{DataDir, daemon::data_dir};
-use id_node::{
-    id_client::id_proto::{Network, iroh_base::PublicKey},
-    settings,
-};
+use id_node::id_client::id_proto::{Network, iroh_base::PublicKey};
 use iroh_blobs::{Hash, store::mem::MemStore};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -375,7 +372,7 @@ fn released_files_of_a_running_node_are_read() {
     for (home, name) in
         [(RELEASES[1].data_dir(), "cellar"), (R5E91652.copy("interrupted"), "attic")]
     {
-        assert_eq!(settings::running(home.path()).unwrap().name.as_deref(), Some(name));
+        assert_eq!(id_settings::running(home.path()).unwrap().name.as_deref(), Some(name));
         assert!(node_json(home.path()).is_some());
     }
 }

@@ -1,7 +1,7 @@
 //! `cargo xtask adversary`: real nodes, a hostile program among them, and what honest callers notice.
 //!
 //! Everything runs in a network namespace that has no interface but `lo`, started anew for that, so
-//! that whatever a role makes a node do, no packet gets out. See CONTRIBUTING.md.
+//! that whatever a role makes a node do, no packet gets out. See testing/README.md.
 
 mod arena;
 mod crawl;

@@ -308,11 +308,11 @@ mod tests {
     use std::time::Duration;
 
     use id_client::id_proto::iroh_base::SecretKey;
-    use id_discovery::{AccessList, BlobStore};
-    use id_node::{
-        Node, NodeConfig,
-        endpoint::{self, EndpointOptions},
+    use id_discovery::{
+        AccessList, BlobStore,
+        daemon::endpoint::{self, EndpointOptions},
     };
+    use id_node::{Node, NodeConfig};
 
     use super::*;
 

@@ -13,7 +13,7 @@ use id_discovery::daemon::{
     data_dir::{default_data_dir, keyring, last_network, running_settings},
     text,
 };
-use id_node::settings::{ACCEPT_SECRET_FILE, Given, MAX_CONFIG_LEN, Options};
+use id_settings::{ACCEPT_SECRET_FILE, Given, MAX_CONFIG_LEN, Options};
 use serde_json::Value;
 
 use super::archive::has_data_dir;
@@ -67,7 +67,7 @@ impl Secrets {
             path("ID_NODE_DATA_DIR"),
             default_data_dir(),
         ];
-        id_node::system_service::data_dirs().iter().for_each(|dir| secrets.add_data_dir(dir));
+        id_settings::system_service::data_dirs().iter().for_each(|dir| secrets.add_data_dir(dir));
         dirs.iter().flatten().for_each(|dir| secrets.add_data_dir(dir));
         secrets
     }

@@ -7,7 +7,7 @@ use id_client::{
     AddressPolicy, Client, FailKind,
     id_proto::{PeerState, SignedAnnouncement, iroh_base::EndpointAddr},
 };
-use id_node::endpoint::{EndpointOptions, Hubs};
+use id_discovery::{Hubs, daemon::endpoint::EndpointOptions};
 use tokio::time::timeout;
 
 use super::{CLOSE_TIMEOUT, DoctorRun, peers::PEER_TIMEOUT};
@@ -39,7 +39,8 @@ pub(super) async fn dial(
     let (own, peers): (Vec<_>, Vec<_>) = before.iter().partition(|it| it.node_id == node.id);
     let policy = AddressPolicy::new(&run.settings.network).open(&endpoint.addr());
     let policy = own.iter().fold(policy, |policy, own| policy.open(&own.endpoint_addr()));
-    let policy = Hubs::of(&endpoint).iter().fold(policy, AddressPolicy::through);
+    let policy =
+        Hubs::of(&endpoint).iter().fold(policy, |policy, hubs| policy.through(&hubs.list()));
     let dials = peers
         .into_iter()
         .take(MAX_DIALLED)

@@ -8,16 +8,14 @@ use std::{
 };
 
 use id_discovery::{
-    DataDirError, DhtBootstrap,
+    DataDirError, DhtBootstrap, Relay,
     daemon::{
         checkup,
         data_dir::{RuntimeFile, read_key},
+        endpoint::configured_proxy,
     },
 };
-use id_node::{
-    endpoint::{Relay, configured_proxy},
-    settings::Settings,
-};
+use id_settings::Settings;
 use tokio::time::sleep;
 
 use crate::doctor::facts::{Config, DataDir, Instance, Key};
@@ -41,7 +39,7 @@ pub(super) fn config(settings: &Settings, is_trial: bool) -> Config {
             && settings.data_dir.as_deref().is_some_and(id_discovery::daemon::data_dir::is_used),
         is_local: settings.bind.is_some_and(|addr| addr.ip().is_loopback()),
         third_parties: third_parties(settings),
-        lan_only: id_node::settings::LanOnly::of(&settings.in_force(), network),
+        lan_only: id_settings::LanOnly::of(&settings.in_force(), network),
     }
 }
 

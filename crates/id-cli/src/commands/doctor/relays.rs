@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use id_client::iroh::{Endpoint, RelayUrl, Watcher, endpoint::RelayStatus};
-use id_discovery::daemon::{checkup::seconds_ahead, lookup_host};
-use id_node::endpoint::{Relay as Chosen, configured_proxy};
+use id_discovery::{
+    Relay as Chosen,
+    daemon::{checkup::seconds_ahead, endpoint::configured_proxy, lookup_host},
+};
 use tokio::{
     net::TcpStream,
     time::{sleep, timeout},

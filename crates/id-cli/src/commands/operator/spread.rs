@@ -7,7 +7,7 @@ use id_client::{
     Session,
     id_proto::{iroh_base::PublicKey, roster::Unfinished},
 };
-use id_node::terminal::takes_escapes;
+use id_terminal::takes_escapes;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 

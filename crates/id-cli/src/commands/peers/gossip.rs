@@ -146,7 +146,9 @@ impl Search<'_> {
     ) -> Vec<EndpointAddr> {
         let policy =
             AddressPolicy::of_crawl(&self.settings.network, &self.endpoint.addr(), bootstrap);
-        let policy = Hubs::of(&self.endpoint).iter().fold(policy, AddressPolicy::through);
+        let policy = Hubs::of(&self.endpoint)
+            .iter()
+            .fold(policy, |policy, hubs| policy.through(&hubs.list()));
         let addr = |peer: &SignedAnnouncement| {
             let named = bootstrap.iter().find(|it| it.id == peer.node_id && !it.is_empty());
             named.cloned().unwrap_or_else(|| policy.select(peer.endpoint_addr()))

@@ -12,7 +12,10 @@ use id_client::{
     id_proto::iroh_base::{EndpointAddr, PublicKey, TransportAddr},
     iroh::Endpoint,
 };
-use id_node::probe::{PROBE_TIMEOUT, may_probe, responds_at};
+use id_discovery::daemon::{
+    probe::{PROBE_TIMEOUT, may_probe},
+    responds_at,
+};
 use id_render::{Document, Row};
 use tokio::time::{sleep, timeout};
 

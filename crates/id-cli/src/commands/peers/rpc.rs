@@ -9,7 +9,7 @@ use id_client::{
     PeerStatus, Route, Session, Standing, StandingState, StartNode, StopReason,
     id_proto::{PeerRoute, SignedAnnouncement, iroh_base::EndpointAddr},
 };
-use id_node::endpoint::{EndpointOptions, Hubs};
+use id_discovery::{Hubs, daemon::endpoint::EndpointOptions};
 use id_render::{Document, Header};
 use tokio::time::timeout;
 

@@ -4,7 +4,12 @@ use id_client::{
     Agreement, Alone, FailKind, PeerState, PeerStatus, StopReason, Verdict,
     id_proto::{TagFilter, iroh_base::PublicKey},
 };
-use id_node::settings::{LanOnly, running};
+use id_render::{
+    Document, Row,
+    model::{Counts, LimitsInfo, SourceKind},
+    sanitize,
+};
+use id_settings::{LanOnly, running};
 
 use super::{Outcome, Silence, probe::socket};
 use crate::{
@@ -15,11 +20,6 @@ use crate::{
     output::{Format, short_duration, short_id},
     settings::{OutputSettings, PeersSettings},
     stderr,
-};
-use id_render::{
-    Document, Row,
-    model::{Counts, LimitsInfo, SourceKind},
-    sanitize,
 };
 
 /// Prints the summary, warnings and errors, and returns the exit code.

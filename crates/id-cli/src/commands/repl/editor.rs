@@ -124,7 +124,7 @@ fn prepare(file: &Path) -> io::Result<()> {
         Err(error) => Err(error),
         Ok(it) if !it.is_file() => Err(io::Error::other("not a regular file")),
         Ok(it) if it.len() > MAX_HISTORY_BYTES => Err(io::Error::other("it is longer than 1 MiB")),
-        Ok(it) => close_to_others(file, it.permissions()),
+        Ok(it) => restrict_to_owner(file, it.permissions()),
     }
 }
 
@@ -135,7 +135,7 @@ fn private_dir(dir: &Path) -> io::Result<()> {
 }
 
 #[cfg(unix)]
-fn close_to_others(file: &Path, mut permissions: std::fs::Permissions) -> io::Result<()> {
+fn restrict_to_owner(file: &Path, mut permissions: std::fs::Permissions) -> io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     permissions.set_mode(0o600);
     std::fs::set_permissions(file, permissions)
@@ -147,7 +147,7 @@ fn private_dir(dir: &Path) -> io::Result<()> {
 }
 
 #[cfg(not(unix))]
-fn close_to_others(_: &Path, _: std::fs::Permissions) -> io::Result<()> {
+fn restrict_to_owner(_: &Path, _: std::fs::Permissions) -> io::Result<()> {
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use id_client::id_proto::{
     limits::MAX_ADDRS,
     roster::{RosterChange, RosterInvitation},
 };
-use id_node::endpoint::MAX_RELAYS;
+use id_discovery::MAX_RELAYS;
 
 use self::bridge::BridgeNetwork;
 use crate::{

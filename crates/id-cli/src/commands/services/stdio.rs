@@ -5,7 +5,7 @@ use std::{
     io::{self, IsTerminal, stdin, stdout},
 };
 
-use id_node::services::Stream;
+use id_streams::Stream;
 use tokio::{fs::File as AsyncFile, sync::Notify};
 
 /// Copies until both directions have ended. Where the reader of stdout cannot be told that the

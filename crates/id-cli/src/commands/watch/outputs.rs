@@ -7,8 +7,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use id_node::output_queue::OutputQueue;
 use id_render::{events::EventLine, model::generated_at};
+use id_terminal::OutputQueue;
 use tokio::{process::Command, task::spawn_blocking, time::sleep};
 
 use self::relay::Relay;
@@ -147,7 +147,7 @@ mod relay {
         process::Stdio,
     };
 
-    use id_node::output_queue::OutputQueue;
+    use id_terminal::OutputQueue;
     use tokio::{
         net::unix::pipe::{Receiver, pipe},
         process::Command,
@@ -227,7 +227,7 @@ mod relay {
 mod relay {
     use std::{io, process::Stdio};
 
-    use id_node::output_queue::OutputQueue;
+    use id_terminal::OutputQueue;
 
     pub(super) struct Target {
         pub(super) id: Option<(u64, u64)>,

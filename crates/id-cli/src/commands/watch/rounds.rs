@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use id_client::{
     Answer, CrawlEvent, CrawlReport, Past, StopReason,
-    id_proto::{self, PeerState, iroh_base::PublicKey},
+    id_proto::{Peer, PeerState, iroh_base::PublicKey},
 };
 
-use id_render::{Document, Extras, events::Healths};
+use id_render::{Document, events::Healths};
 
 use super::{
     schedule::{Failures, Schedule},
@@ -83,11 +83,11 @@ impl Rounds {
     pub(super) fn end(
         &mut self,
         report: &CrawlReport,
-        (document, extras): (&Document, &Extras),
+        document: &Document,
         reached: Reached,
     ) -> Vec<News> {
         // The document also reports a timeout if the node is still joining after a restart.
-        let is_cut_short = document.crawl.stopped_by == Some(StopReason::Timeout.as_str());
+        let is_cut_short = document.crawl.stopped_by == Some(StopReason::Timeout);
         let (failures, extent) = match (reached, is_cut_short) {
             (Reached::NoNode, _) => (Failures::Inconclusive, None),
             (Reached::SomeNode, true) => (Failures::Inconclusive, Some(Extent::CutShort)),
@@ -100,7 +100,7 @@ impl Rounds {
             self.healths.get_or_insert_default();
         }
         let mut all = Vec::new();
-        for news in self.view.on_round(document, extras, extent) {
+        for news in self.view.on_round(document, extent) {
             let services = self.services(&news, PeerState::Lost);
             // A round does not know why a host has gone.
             let is_silent = matches!(news, News::Known(_) | News::Went { .. });
@@ -114,12 +114,7 @@ impl Rounds {
 
     /// Processes a peer that the first seed, `node`, reports during or between rounds, and returns
     /// the changes.
-    pub(super) fn on_peer(
-        &mut self,
-        peer: &id_proto::Peer,
-        node: PublicKey,
-        max_peers: usize,
-    ) -> Vec<News> {
+    pub(super) fn on_peer(&mut self, peer: &Peer, node: PublicKey, max_peers: usize) -> Vec<News> {
         let news = if peer.state().is_present() {
             self.view.on_present(peer, node, max_peers)
         } else {
@@ -141,7 +136,7 @@ impl Rounds {
             News::Service(_) => (None, gone),
         };
         let (Some(host), Some(healths)) = (host, &mut self.healths) else { return Vec::new() };
-        let tags: Vec<_> = host.tags.iter().flatten().map(|(k, v)| (&**k, &**v)).collect();
+        let tags: Vec<_> = host.tags().iter().map(|(k, v)| (&**k, &**v)).collect();
         let changes = healths.update(&host.node_id, state, &tags).into_iter();
         let news = changes.map(|(service, health)| {
             let (node_id, name) = (host.node_id.clone(), host.name.clone());

@@ -11,7 +11,7 @@ use id_client::{
     memory::{Behaviour, MemoryNetwork},
 };
 
-use id_render::{Document, Extras, Header, samples};
+use id_render::{Document, Header, samples};
 
 use super::{
     rounds::Rounds,
@@ -67,7 +67,7 @@ impl Watcher {
         let document = Document::of_crawl(header, &report);
         let last = self.rounds.end(
             &report,
-            (&document, &Extras::of_crawl(&report)),
+            &document,
             report.failure().map_or(Reached::SomeNode, |_| Reached::NoNode),
         );
         news.extend(last.iter().map(|news| short(network, news)));
@@ -100,7 +100,7 @@ fn short(network: &MemoryNetwork, news: &News) -> String {
         News::Known(peer) => format!("={}", number(&peer.node_id)),
         News::Came(peer) => format!("+{}", number(&peer.node_id)),
         News::Went { peer, error } => {
-            format!("-{} {}", number(&peer.node_id), error.unwrap_or("unnamed"))
+            format!("-{} {}", number(&peer.node_id), error.as_deref().unwrap_or("unnamed"))
         }
         News::Service(it) => format!("~{} {}", number(&it.node_id), it.health),
         News::Changed { peer, changes } => {
@@ -336,15 +336,16 @@ async fn timed_out_round_removes_no_peer() {
 
 #[test]
 fn tag_change_is_reported() {
-    let (document, tags) = (samples::partial_with_edges(), samples::extras());
+    let document = samples::partial_with_edges();
+    let tagged = samples::detailed(document.clone());
     let mut view = View::default();
-    view.on_round(&document, &Extras::default(), Extent::Whole);
-    let news = view.on_round(&document, &tags, Extent::Whole);
+    view.on_round(&document, Extent::Whole);
+    let news = view.on_round(&tagged, Extent::Whole);
     let fields = |news: &News| match news {
         News::Changed { changes, .. } => changes.iter().map(|change| change.field).collect(),
         other => panic!("{other:?}"),
     };
     let fields: Vec<Vec<_>> = news.iter().map(fields).collect();
     assert!(!fields.is_empty() && fields.iter().all(|it| *it == ["tags"]), "{fields:?}");
-    assert!(view.on_round(&document, &tags, Extent::Whole).is_empty());
+    assert!(view.on_round(&tagged, Extent::Whole).is_empty());
 }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use id_client::id_proto::{self, iroh_base::PublicKey};
-use id_render::{Document, Extras, Status, model};
+use id_client::{Peer, PeerStatus, id_proto::iroh_base::PublicKey};
+use id_render::{Document, Row};
 
-use crate::changes::{Difference, News, Peer};
+use crate::changes::{Difference, News};
 
 /// Most gone peers of the first seed that are remembered. Origin: a node lists as many.
 const MAX_ABSENT: usize = 4096;
@@ -13,7 +13,7 @@ const MAX_ABSENT: usize = 4096;
 /// The peers known from earlier rounds and events.
 #[derive(Debug, Default)]
 pub(super) struct View {
-    peers: Option<BTreeMap<String, Peer>>,
+    peers: Option<BTreeMap<String, Row>>,
     /// Peers that stopped responding but are still listed. Disjoint from `peers`.
     gone: BTreeSet<String>,
     /// The present peers of the first seed, while its events arrive. Rounds neither remove them nor
@@ -41,7 +41,7 @@ impl View {
     }
 
     /// Returns a present peer.
-    pub(super) fn peer(&self, id: &str) -> Option<&Peer> {
+    pub(super) fn peer(&self, id: &str) -> Option<&Row> {
         self.peers.as_ref()?.get(id)
     }
 
@@ -63,7 +63,7 @@ impl View {
     /// Merges a present peer of the first seed, `node`, unless there are `max_peers` already.
     pub(super) fn on_present(
         &mut self,
-        peer: &id_proto::Peer,
+        peer: &Peer,
         node: PublicKey,
         max_peers: usize,
     ) -> Option<News> {
@@ -75,22 +75,18 @@ impl View {
         }
         self.gone.remove(&id);
         self.live.insert(id.clone());
-        let row = unasked(peer, node);
-        let tags = peer.announcement().tags().into_iter();
-        let tags = Some(tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
-        let announced = Peer { tags, ..(&row).into() };
+        let announced = unasked(peer, node);
         let Some(before) = before.cloned() else {
-            peers.insert(id, announced);
-            return Some(News::Came(Box::new(row)));
+            peers.insert(id, announced.clone());
+            return Some(News::Came(Box::new(announced.brief())));
         };
         let mut now = with_outcome(announced, &before);
         // Tags that the node has yet to fetch have not been removed.
         if !peer.has_all_tags() {
             now.tags.clone_from(&before.tags);
         }
-        peers.insert(id.clone(), now.clone());
-        let [before, now] = [before, now].map(|peer| BTreeMap::from([(id.clone(), peer)]));
-        let (peer, changes) = Difference::of_peers(&before, &now).changed.pop()?;
+        peers.insert(id, now.clone());
+        let (peer, changes) = Difference::of_peers([&before], [&now]).changed.pop()?;
         Some(News::Changed { peer: peer.clone(), changes })
     }
 
@@ -109,40 +105,34 @@ impl View {
 
     /// Merges a round, and returns its changes. A previously responsive peer that is `failed` is
     /// gone, unless the first seed lists it as alive. The crawl has already absorbed a single failure.
-    pub(super) fn on_round(
-        &mut self,
-        found: &Document,
-        extras: &Extras,
-        extent: Extent,
-    ) -> Vec<News> {
+    pub(super) fn on_round(&mut self, found: &Document, extent: Extent) -> Vec<News> {
         let is_first = self.peers.is_none();
         let mut before = self.peers.take().unwrap_or_default();
-        let by_id: BTreeMap<&str, &model::Peer> =
+        let by_id: BTreeMap<&str, &Row> =
             found.peers.iter().map(|peer| (peer.node_id.as_str(), peer)).collect();
-        let mut now: BTreeMap<String, Peer> = BTreeMap::new();
+        let mut now: BTreeMap<String, Row> = BTreeMap::new();
         let mut gone = BTreeSet::new();
         for peer in &found.peers {
             let id = peer.node_id.clone();
-            let answered = |before: &Peer| before.status == Status::Answered.as_str();
+            let answered = |before: &Row| before.status == PeerStatus::Answered;
             let was_up = before.get(&id).is_some_and(answered) || self.gone.contains(&id);
             match peer.status {
                 _ if self.outdated.contains(&id) => continue,
-                Status::Failed | Status::NotAsked if self.absent.contains(&id) => continue,
-                Status::NotAsked if self.gone.contains(&id) => gone.insert(id),
-                Status::Failed if was_up && !extras.is_present(peer) => gone.insert(id),
+                PeerStatus::Failed | PeerStatus::NotAsked if self.absent.contains(&id) => continue,
+                PeerStatus::NotAsked if self.gone.contains(&id) => gone.insert(id),
+                PeerStatus::Failed if was_up && !peer.is_present() => gone.insert(id),
                 _ => {
                     // Tags that could not be fetched in this round have not been removed.
-                    let last = before.get(&id).filter(|_| extras.lacks_tags(peer));
-                    let tags =
-                        last.map_or_else(|| extras.tags_of(peer).cloned(), |it| it.tags.clone());
-                    now.insert(id, Peer { tags, ..peer.into() }).is_none()
+                    let last = before.get(&id).filter(|_| peer.tags_incomplete);
+                    let tags = last.unwrap_or(peer).tags.clone();
+                    now.insert(id, Row { tags, ..peer.clone() }).is_none()
                 }
             };
         }
         if extent == Extent::CutShort {
             let room = found.crawl.limits.max_peers.saturating_sub(now.len());
             let is_unsaid =
-                |id: &str| by_id.get(id).is_none_or(|peer| peer.status != Status::Answered);
+                |id: &str| by_id.get(id).is_none_or(|peer| peer.status != PeerStatus::Answered);
             let kept = before.iter().filter(|(id, _)| is_unsaid(id)).take(room);
             kept.for_each(|(id, peer)| drop(now.insert(id.clone(), peer.clone())));
             gone.retain(|id| self.gone.contains(id));
@@ -152,15 +142,15 @@ impl View {
             let merged =
                 now.get(id).map_or_else(|| known.clone(), |it| with_outcome(known.clone(), it));
             // The first response of a peer that has come by an event is no change.
-            if known.status == Status::NotAsked.as_str() && merged.error.is_none() {
+            if known.status == PeerStatus::NotAsked && merged.error.is_none() {
                 known.clone_from(&merged);
             }
             now.insert(id.clone(), merged);
         }
-        let whole = |peer: &&Peer| Box::new((*by_id[peer.node_id.as_str()]).clone());
-        let difference = Difference::of_peers(&before, &now);
+        let whole = |peer: &&Row| Box::new((*by_id[peer.node_id.as_str()]).clone().brief());
+        let difference = Difference::of_peers(before.values(), now.values());
         let went = difference.went.iter().map(|peer| News::Went {
-            error: by_id.get(peer.node_id.as_str()).and_then(|peer| peer.error),
+            error: by_id.get(peer.node_id.as_str()).and_then(|peer| peer.error.clone()),
             peer: (*peer).clone(),
         });
         let came = difference.came.iter().map(|peer| match is_first {
@@ -178,14 +168,14 @@ impl View {
 }
 
 /// Returns the row of a peer that `node` has reported, and that no round has queried.
-fn unasked(peer: &id_proto::Peer, node: PublicKey) -> model::Peer {
+fn unasked(peer: &Peer, node: PublicKey) -> Row {
     let via = Vec::from_iter((peer.id != node).then(|| node.to_string()));
     let depth = Some(via.len() as u32);
-    model::Peer { depth, via, ..model::Peer::announced(peer.announcement()) }
+    Row { depth, via, ..Row::of(peer) }
 }
 
 /// Returns `announced` with the outcome of the query of `crawled`.
-fn with_outcome(announced: Peer, crawled: &Peer) -> Peer {
-    let Peer { status, error, path, depth, .. } = crawled.clone();
-    Peer { status, error, path, depth, ..announced }
+fn with_outcome(announced: Row, crawled: &Row) -> Row {
+    let Row { status, error, path, depth, .. } = crawled.clone();
+    Row { status, error, path, depth, ..announced }
 }

@@ -3,11 +3,14 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr, time::Duration};
 
-use id_discovery::{AccessList, BlobStore, DataDir, daemon::data_dir::RuntimeFile};
-use id_node::{
-    Node, NodeConfig,
-    endpoint::{self, EndpointOptions},
+use id_discovery::{
+    AccessList, BlobStore, DataDir,
+    daemon::{
+        data_dir::RuntimeFile,
+        endpoint::{self, EndpointOptions},
+    },
 };
+use id_node::{Node, NodeConfig};
 use id_proto::Network;
 use serde_json::Value;
 use tempfile::TempDir;

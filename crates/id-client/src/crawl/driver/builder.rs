@@ -13,7 +13,7 @@ use iroh::{Endpoint, EndpointAddr};
 
 use super::Crawl;
 use crate::{
-    address_policy::AddressPolicy,
+    AddressPolicy,
     client::Session,
     clock::{self, Instant},
     crawl::{

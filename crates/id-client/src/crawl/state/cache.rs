@@ -5,6 +5,7 @@ use std::{borrow::Cow, sync::Arc, time::Duration};
 use id_proto::{PeerEntry, SignedAnnouncement, Source, iroh_base::PublicKey};
 
 use crate::{
+    AskError,
     crawl::{
         event::CrawlEvent,
         frontier::Number,
@@ -12,7 +13,6 @@ use crate::{
         state::{CrawlState, OWN_NUMBER},
     },
     entry::{Candidate, Claims, Validator},
-    error::AskError,
 };
 
 impl CrawlState {

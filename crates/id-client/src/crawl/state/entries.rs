@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use id_proto::{DecodeError, PeersPage, SealedEntry, iroh_base::PublicKey};
 
 use crate::{
+    AskError, FailKind,
     crawl::{
         event::CrawlEvent,
         frontier::Number,
@@ -13,7 +14,6 @@ use crate::{
         state::{CrawlState, OWN_NUMBER},
     },
     entry::{self, Candidate, Claims, Validator, VerifiedEntry},
-    error::{AskError, FailKind},
     verification::{CheckedPage, UncheckedPage},
 };
 

@@ -3,13 +3,13 @@
 use id_proto::iroh_base::PublicKey;
 
 use crate::{
+    AskError,
     crawl::{
         event::CrawlEvent,
         limits::{Depth, MAX_ATTEMPTS, MAX_PUT_OFF},
         peer::Progress,
         state::{CrawlState, Cut},
     },
-    error::AskError,
 };
 
 impl CrawlState {

@@ -70,7 +70,7 @@ pub(super) fn auth(key: &SecretKey, challenge: &[u8; 16]) -> Bytes {
     [&[AUTH][..], key.public().as_bytes(), &[signature.len() as u8], &signature].concat().into()
 }
 
-pub(super) fn admitted() -> Bytes {
+pub(super) fn login_accepted() -> Bytes {
     Bytes::from_static(&[ADMITTED])
 }
 

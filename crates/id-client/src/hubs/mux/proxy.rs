@@ -216,7 +216,7 @@ async fn relay(stream: TcpStream, mux: Arc<Mux>) -> Result<(), Error> {
     let server =
         server.add_header(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(frame::PROTOCOL))?;
     let (_, mut socket) = server.accept(stream).await?;
-    socket.send(Message::binary(frame::admitted())).await?;
+    socket.send(Message::binary(frame::login_accepted())).await?;
     let (mut sink, mut stream) = socket.split();
     let read = async {
         while let Some(bytes) = next_frame(&mut stream).await {

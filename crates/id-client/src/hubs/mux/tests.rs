@@ -56,7 +56,7 @@ async fn relay(listener: TcpListener) {
     };
     socket.send(Message::binary(&[0; 17][..])).await.unwrap();
     uplink::next_frame(&mut socket).await.expect("the signature");
-    socket.send(Message::binary(frame::admitted())).await.unwrap();
+    socket.send(Message::binary(frame::login_accepted())).await.unwrap();
     let mut awaited: Vec<_> = (1..=N_DIALS).map(id).collect();
     while let Some(bytes) = uplink::next_frame(&mut socket).await {
         if let Some(Frame::To { peer, .. }) = Frame::parse(&bytes) {

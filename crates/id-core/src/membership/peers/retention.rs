@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use id_proto::iroh_base::PublicKey;
+use id_proto::{iroh_base::PublicKey, limits::DEFAULT_REMEMBER_GONE};
 
 use super::{Evidence, Peers, Record, RecordState};
 use crate::roster::ReservedNames;
 
 /// Maximum number of gone peers, and of retired ones. Origin: a guess; they take 1 MiB.
 pub(super) const MAX_GONE: usize = 1024;
-/// How long gone peers are shown by default. Origin: this covers a long weekend.
-const REMEMBER_GONE: Duration = Duration::from_secs(72 * 3600);
 
 /// The time for which gone peers are shown.
 #[derive(Debug)]
@@ -18,7 +16,7 @@ pub(super) struct Retention(Duration);
 
 impl Default for Retention {
     fn default() -> Self {
-        Self(REMEMBER_GONE)
+        Self(DEFAULT_REMEMBER_GONE)
     }
 }
 
@@ -77,7 +75,7 @@ impl Peers {
         // by itself. This does not apply if the retention was shortened.
         let is_kept = |it: &Record| {
             it.state().is_missing()
-                && self.retention.0 >= REMEMBER_GONE
+                && self.retention.0 >= DEFAULT_REMEMBER_GONE
                 && members.is_permanent(&it.entry().node_id())
         };
         let due =

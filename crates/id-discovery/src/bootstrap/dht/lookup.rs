@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::ready, stream::BoxStream};
 use id_client::AddressPolicy;
+use id_core::View;
 use id_proto::iroh_base::{EndpointAddr, PublicKey, SecretKey};
 use iroh::{
     Endpoint,
@@ -28,7 +29,6 @@ use super::{
     Dht,
     client::{Client, Queue},
 };
-use crate::core::View;
 use crate::net::{
     AnnounceAddrs, Context, address_book::LookupGuard, advertise::Advertised, status::DhtOutcome,
 };

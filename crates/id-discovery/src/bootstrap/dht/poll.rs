@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
+use id_core::make_room;
 use id_proto::iroh_base::PublicKey;
 
 use super::record::{SlotId, SlotKind};
-use crate::core::make_room;
 
 /// Maximum number of announced slots read per poll. Origin: as many nodes may start together, and
 /// each slot costs a query.

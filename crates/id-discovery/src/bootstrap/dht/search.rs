@@ -23,6 +23,7 @@ use std::{
     time::Duration,
 };
 
+use id_core::{Counts, Now, Role, View, standing::DhtContact};
 use id_proto::iroh_base::PublicKey;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -36,7 +37,6 @@ use super::{
     status::{End, LastPoll, Status},
     turns,
 };
-use crate::core::{Counts, Now, Role, View, standing::DhtContact};
 use crate::net::status::DhtOutcome;
 
 /// Timeout of a poll or a write on a fast [`Line`]. Origin: distributed-topic-tracker uses the same

@@ -10,11 +10,12 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use id_core::Now;
 use iroh::Endpoint;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use crate::{bootstrap::relay_clock::seconds_ahead, core::Now, net::Clock};
+use crate::{bootstrap::relay_clock::seconds_ahead, net::Clock};
 
 /// The error up to which the local clock is used, in seconds. Origin: a poll covers two minutes.
 const TOLERANCE_SECS: u64 = 30;

@@ -7,8 +7,9 @@
 
 use std::time::Duration;
 
+use id_core::Now;
+
 use super::record::{SlotId, SlotKind};
-use crate::core::Now;
 
 /// How long the slots must have been empty. Origin: every peer writes at least once a minute.
 pub(super) const AFTER: Duration = Duration::from_secs(60);

@@ -10,6 +10,7 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
+use id_core::Counts;
 use mainline::MutableItem;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -24,7 +25,6 @@ use super::{
 };
 use crate::{
     bootstrap::DhtBootstrap,
-    core::Counts,
     net::{Supervisor, status::DhtOutcome},
 };
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::core::{Now, View};
+use id_core::{Now, View};
 
 /// The time between two turns. Origin: each minute needs a record, and one member in three may
 /// miss its turn.

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use id_core::{Bucket, Rate, is_brief, with_jitter};
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -14,10 +15,7 @@ use super::{
     lookup::{Query, Records},
     probe::ProbeError,
 };
-use crate::{
-    core::{Bucket, Rate, backoff, with_jitter},
-    net::resolver::IpVersion,
-};
+use crate::net::resolver::IpVersion;
 
 /// First retry delay; it doubles with each attempt. Origin: nodes that start together appear within
 /// a second.
@@ -270,7 +268,7 @@ impl Schedule {
             Some(Target { has_refused: true, .. }) => ProbeKind::Busy,
             Some(Target {
                 result: Some(Err(ProbeError::NoResponse)), timer, had_member, ..
-            }) if backoff::is_brief(timer.n_attempts) => {
+            }) if is_brief(timer.n_attempts) => {
                 if *had_member {
                     ProbeKind::BriefWithoutKnock
                 } else {
@@ -288,7 +286,7 @@ impl Schedule {
         let addrs = records.peers.iter().flat_map(EndpointAddr::ip_addrs).chain(&records.addrs);
         let mut versions = addrs.map(|addr| IpVersion::of(addr.ip()));
         let first = versions.next()?;
-        let is_routine = error.is_none() && backoff::is_brief(timer.n_attempts);
+        let is_routine = error.is_none() && is_brief(timer.n_attempts);
         (is_routine && versions.all(|it| it == first)).then_some(first)
     }
 

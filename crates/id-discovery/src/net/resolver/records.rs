@@ -25,7 +25,9 @@ const OTHER_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the addresses of `name` in the hosts file, or else in DNS. IPv4 comes first.
 pub(super) async fn addresses(name: &str, only: Option<IpVersion>) -> Result<Vec<IpAddr>, String> {
-    let mut ips = name.parse().map_or_else(|_| in_hosts(&read("/etc/hosts"), name), |ip| vec![ip]);
+    let mut ips = name
+        .parse()
+        .map_or_else(|_| lookup_in_hosts_file(&read("/etc/hosts"), name), |ip| vec![ip]);
     if ips.is_empty() {
         ips = lookup(name, |server, name| query_addresses(server, name, only)).await?;
     }
@@ -34,7 +36,7 @@ pub(super) async fn addresses(name: &str, only: Option<IpVersion>) -> Result<Vec
     Ok(ips)
 }
 
-fn in_hosts(text: &str, name: &str) -> Vec<IpAddr> {
+fn lookup_in_hosts_file(text: &str, name: &str) -> Vec<IpAddr> {
     let address = |line: &str| {
         let mut words = line.split('#').next()?.split_whitespace();
         let ip = words.next()?.parse().ok()?;
@@ -205,7 +207,9 @@ mod tests {
     #[test]
     fn hosts_file_yields_each_line_with_the_name() {
         let text = "10.0.0.1 hub HUB.lan # old\n# 10.0.0.2 hub\nfd00::1\thub.lan\nhub.lan\n";
-        let ips = |name| in_hosts(text, name).iter().map(ToString::to_string).collect::<Vec<_>>();
+        let ips = |name| {
+            lookup_in_hosts_file(text, name).iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
         assert_eq!(ips("hub.lan."), ["10.0.0.1", "fd00::1"]);
         assert_eq!(ips("hub"), ["10.0.0.1"]);
         assert!(ips("old").is_empty());

@@ -1,17 +1,18 @@
 //! `Discover`: authorization, rate limit and reports.
 
 use id_client::FailKind;
+use id_core::AccessList;
 use id_proto::{DiscoverReport, Word};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::{
-    core::AccessList,
-    rpc::operator::{self, Imported, Request},
-};
+use crate::rpc::operator::{self, Imported, Request};
 
 /// Starts a service in `network` with `operators`, and returns it with its queue to the actor.
-async fn started(network: &Network, operators: &[&Endpoint]) -> (Router, mpsc::Receiver<Request>) {
+async fn start_service(
+    network: &Network,
+    operators: &[&Endpoint],
+) -> (Router, mpsc::Receiver<Request>) {
     let endpoint = bind_on_loopback().await;
     let own = sign(endpoint.secret_key(), short);
     let (operator_queue, queue) = operator::channel();
@@ -66,7 +67,7 @@ async fn close(callers: &[&Endpoint], router: &Router) {
 #[tokio::test]
 async fn discover_forwards_signed_bytes_and_returns_report() {
     let caller = bind_on_loopback().await;
-    let (router, mut queue) = started(&Network::public(), &[&caller]).await;
+    let (router, mut queue) = start_service(&Network::public(), &[&caller]).await;
     let (reports, came) = futures::join!(submit(&caller, &router, 100), accept(&mut queue, 100));
     let reports = reports.unwrap();
     assert!(reports.len() > 1, "they don't fit into one request");
@@ -84,7 +85,7 @@ async fn discover_forwards_signed_bytes_and_returns_report() {
 #[tokio::test]
 async fn non_operator_is_refused() {
     let (operator, stranger) = (bind_on_loopback().await, bind_on_loopback().await);
-    let (router, mut queue) = started(&Network::public(), &[&operator]).await;
+    let (router, mut queue) = start_service(&Network::public(), &[&operator]).await;
     assert_eq!(submit(&stranger, &router, 100).await, Err(FailKind::NotOperator));
     assert!(queue.try_recv().is_err());
     let connection = stranger.connect(router.endpoint().addr(), META_ALPN).await.unwrap();
@@ -96,7 +97,7 @@ async fn non_operator_is_refused() {
 async fn operator_must_prove_membership() {
     let private = Network::derive("orchard", "correct horse battery staple").unwrap();
     let operator = bind_on_loopback().await;
-    let (router, mut queue) = started(&private, &[&operator]).await;
+    let (router, mut queue) = start_service(&private, &[&operator]).await;
     assert_eq!(submit(&operator, &router, 1).await, Err(FailKind::NotMember));
     assert!(queue.try_recv().is_err());
     let as_member = submit_as_member(&private, &operator, &router, 1);
@@ -126,7 +127,7 @@ async fn removed_operator_is_refused() {
 #[tokio::test]
 async fn rate_limit_spares_other_requests() {
     let operator = bind_on_loopback().await;
-    let (router, mut queue) = started(&Network::public(), &[&operator]).await;
+    let (router, mut queue) = start_service(&Network::public(), &[&operator]).await;
     let connection = operator.connect(router.endpoint().addr(), META_ALPN).await.unwrap();
     let empty = frame(&MetaRequest::Discover(DiscoverRequest::new(None)).encode());
     let taken = async {
@@ -163,7 +164,7 @@ async fn rate_limit_spares_other_requests() {
 #[tokio::test]
 async fn queued_discover_does_not_block_others() {
     let operator = bind_on_loopback().await;
-    let (router, queue) = started(&Network::public(), &[&operator]).await;
+    let (router, queue) = start_service(&Network::public(), &[&operator]).await;
     let waiting = submit(&operator, &router, 200);
     tokio::pin!(waiting);
     let stranger = bind_on_loopback().await;
@@ -181,7 +182,7 @@ async fn queued_discover_does_not_block_others() {
 #[tokio::test]
 async fn shutdown_during_discover_is_internal_error() {
     let operator = bind_on_loopback().await;
-    let (router, mut queue) = started(&Network::public(), &[&operator]).await;
+    let (router, mut queue) = start_service(&Network::public(), &[&operator]).await;
     let stops = async {
         let taken = queue.recv().await.unwrap();
         drop((taken, queue));
@@ -194,7 +195,7 @@ async fn shutdown_during_discover_is_internal_error() {
 #[tokio::test]
 async fn false_item_length_counts_as_one_item() {
     let operator = bind_on_loopback().await;
-    let (router, mut queue) = started(&Network::public(), &[&operator]).await;
+    let (router, mut queue) = start_service(&Network::public(), &[&operator]).await;
     let connection = operator.connect(router.endpoint().addr(), META_ALPN).await.unwrap();
     // Variant 5, without a proof; two bytes of items, whose first claims a length of nine.
     let request_bytes = frame(&[5, 0, 2, 9, 1]);

@@ -4,14 +4,12 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use id_client::{AskError, CrawlReport, Crawler, Reply, Transport};
+use id_core::membership::{Entry, Moment};
 use id_proto::{SnapshotItem, SnapshotRequest, Source, StatusReport, TableHashes};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
-use crate::{
-    core::membership::{Entry, Moment},
-    rpc::synthetic::responder_of,
-};
+use crate::rpc::synthetic::responder_of;
 
 /// A transport without the options of `Snapshot`, which therefore sends `ListPeers`.
 struct Plain(Client);

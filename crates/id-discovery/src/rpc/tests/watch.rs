@@ -1,15 +1,13 @@
 //! `Watch`, served from a table whose actor the test plays.
 
 use id_client::{FailKind, Target, Verdict, Watch, WatchEvent};
+use id_core::View;
 use id_proto::{Peer, PeerEvent, Ticket, WatchRequest};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
-use crate::{
-    core::View,
-    rpc::{subscription::Subscribe, watch::MAX_WATCHERS},
-};
+use crate::rpc::{subscription::Subscribe, watch::MAX_WATCHERS};
 
 /// The capacity of the subscriptions.
 const N_QUEUED: usize = 4;

@@ -1,5 +1,6 @@
 //! Keeps addresses and the dial policy current, and passes the notices of neighbours on.
 
+use id_core::{KeyringHint, gossip::Notice, membership::OwnFacts, overlay::Input};
 use id_proto::{
     NetworkTag,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
@@ -8,11 +9,7 @@ use id_proto::{
 use tracing::info;
 
 use super::{Actor, by_id};
-use crate::{
-    core::{KeyringHint, membership::OwnFacts, overlay::Input},
-    gossip::Notice,
-    runtime::config::address_policy,
-};
+use crate::runtime::config::address_policy;
 
 impl Actor {
     pub(super) fn on_notice(&mut self, tag: NetworkTag, by: PublicKey, notice: Notice) {

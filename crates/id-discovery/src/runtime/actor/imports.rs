@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use id_core::overlay::{Input, Output};
 use id_proto::{NetworkTag, SignedAnnouncement, UnverifiedAnnouncement};
 use tokio::time::timeout;
 
 use super::Actor;
 use crate::{
-    core::overlay::{Input, Output},
     net::{Context, tracked},
     rpc::operator::{Imported, Verdicts},
 };

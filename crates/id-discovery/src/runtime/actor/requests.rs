@@ -9,6 +9,11 @@ use futures::{StreamExt, future::join};
 use id_client::{
     AskError, Client, FailKind, Route, Session, Whoami, hub_internals::with_head_start,
 };
+use id_core::{
+    membership::{BeaconResult, SyncEnd, TagRequest},
+    overlay::Input,
+    reconcile::{Item, Reconciler, Request},
+};
 use id_proto::{
     NetworkTag, SignedAnnouncement, UnverifiedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey},
@@ -23,11 +28,6 @@ use tracing::{debug, info};
 
 use super::SyncPage;
 use crate::{
-    core::{
-        membership::{BeaconResult, SyncEnd, TagRequest},
-        overlay::Input,
-        reconcile::{Item, Reconciler, Request},
-    },
     net::{Access, Context, address_book::socket_of},
     rpc::MAX_SYNC_ENTRIES,
 };

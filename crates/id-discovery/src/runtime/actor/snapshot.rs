@@ -2,17 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
+use id_core::{
+    Role,
+    membership::{Checkpoint, News},
+};
 use tokio::{task::spawn_blocking, time::timeout};
 use tracing::warn;
 
 use super::Actor;
-use crate::{
-    core::{
-        Role,
-        membership::{Checkpoint, News},
-    },
-    rpc::operator,
-};
+use crate::rpc::operator;
 
 /// The table size up to which every change of peers is published at once, except while many nodes
 /// join a large network. Otherwise views are published at most every [`VIEW_GAP`], scaled by

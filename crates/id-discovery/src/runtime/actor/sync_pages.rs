@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use id_core::overlay::Input;
 use id_proto::{IdRange, NetworkTag, iroh_base::PublicKey};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{Actor, yield_periodically};
-use crate::core::overlay::Input;
 
 /// After each page, a throttled sync waits for this multiple of the time that the page took to
 /// process. Origin: ten flooded nodes then leave most of two cores free for queries.

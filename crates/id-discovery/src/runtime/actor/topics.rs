@@ -4,6 +4,7 @@ use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use futures::FutureExt;
 use id_client::Client;
+use id_core::{Role, gossip::Notice, membership::TopicPlan, overlay::TopicOutput};
 use id_proto::{NetworkTag, Seed};
 use iroh_gossip::api::Event as GossipEvent;
 use tokio::{sync::watch, time::timeout};
@@ -12,8 +13,7 @@ use tracing::{info, warn};
 use super::{Actor, requests::Outcome};
 use crate::{
     bootstrap::{self, Channels},
-    core::{Role, membership::TopicPlan, overlay::TopicOutput},
-    gossip::{self, Events, Listeners, Notice, Topic, TopicCommand},
+    gossip::{self, Events, Listeners, Topic, TopicCommand},
     net::{Context, Evidence, tracked},
     rpc::{Responder, networks::Joined},
 };

@@ -8,6 +8,7 @@ use std::{
 use futures::{StreamExt, stream::FuturesUnordered};
 use hyper::{Request, header::HOST};
 use id_client::AddressPolicy;
+use id_core::hubs::{Fault, HubState, Known};
 use id_proto::{hub::Hub, iroh_base::PublicKey};
 use iroh::Endpoint;
 use tokio::{
@@ -15,10 +16,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{
-    core::hubs::{Fault, HubState, Known},
-    net::{http::fetch_head, plain_quic::responds_at},
-};
+use crate::net::{http::fetch_head, plain_quic::responds_at};
 
 /// Timeout of the UDP handshake that proves a hub's key, and of an HTTP request to its relay.
 /// Origin: both retransmit after a second, and this leaves time for that.

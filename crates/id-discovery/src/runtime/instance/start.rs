@@ -7,6 +7,15 @@ use std::{
 };
 
 use id_client::AddressPolicy;
+use id_core::{
+    Counts, Role,
+    keyring::Restrictions,
+    membership::{
+        Checkpoints, Membership, MembershipConfig, OwnFacts, PeerIps, SavedPeer, TopicPlan,
+        floor_without_record,
+    },
+    overlay::{Core, Input},
+};
 use id_proto::{NetworkTag, SignedAnnouncement, iroh_base::EndpointAddr};
 use iroh::Endpoint;
 use tokio::{
@@ -20,15 +29,6 @@ use super::Instance;
 use crate::store::blobs::Blobs;
 use crate::{
     bootstrap,
-    core::{
-        Counts, Role,
-        keyring::Restrictions,
-        membership::{
-            Checkpoints, Membership, MembershipConfig, OwnFacts, PeerIps, SavedPeer, TopicPlan,
-            floor_without_record,
-        },
-        overlay::{Core, Input},
-    },
     net::{
         AddressBook, Clock, Context, Evidence, HostConfig, KeyringHints, Routes, Supervisor,
         context::Addresses, relays,

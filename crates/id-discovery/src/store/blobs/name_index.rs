@@ -414,7 +414,7 @@ impl NameIndex {
     }
 
     /// Returns whether the store may have the blob, or a part of it.
-    pub(crate) fn knows(&self, hash: &BlobHash) -> bool {
+    pub(crate) fn may_have(&self, hash: &BlobHash) -> bool {
         self.named.contains_key(hash) || self.unnamed.contains_key(hash)
     }
 

@@ -222,7 +222,7 @@ impl OpenStore {
 
     /// Deletes the files of those `blobs` whose entries a failed commit has lost.
     pub(super) async fn remove_orphans(&self, blobs: BTreeSet<BlobHash>) {
-        let orphans = || blobs.into_iter().filter(|it| !self.index().knows(it)).collect();
+        let orphans = || blobs.into_iter().filter(|it| !self.index().may_have(it)).collect();
         self.remove(orphans, BlobFiles::remove).await;
     }
 
@@ -303,7 +303,7 @@ impl OpenStore {
         let mut index = self.index_mut();
         let kept = index.sweep(epoch.elapsed());
         self.held().retain(|hash, _| index.is_waiting(hash));
-        self.nameless().retain(|hash| index.knows(hash));
+        self.nameless().retain(|hash| index.may_have(hash));
         kept
     }
 
@@ -319,9 +319,9 @@ impl OpenStore {
         }
         let tag = open_store.store.tags().temp_tag(raw(&hash)).await;
         let tag = tag.map_err(|_| StoreError::Failed)?;
-        let if_new = || Vec::from_iter((!open_store.index().knows(&hash)).then_some(hash));
+        let if_new = || Vec::from_iter((!open_store.index().may_have(&hash)).then_some(hash));
         let _guard = open_store.remove(if_new, BlobFiles::remove_ranges).await;
-        let is_new = !open_store.index().knows(&hash);
+        let is_new = !open_store.index().may_have(&hash);
         let taken = open_store.index_mut().begin_upload(hash, epoch.elapsed());
         taken.map_err(|why| match why {
             UploadRefusal::BeingRemoved => StoreError::Refused(super::NameRefusal::BeingRemoved),

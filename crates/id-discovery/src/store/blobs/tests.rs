@@ -110,7 +110,7 @@ async fn upload_beyond_the_free_space_is_refused_before_its_data() {
     let (blobs, hash) = (open(dir.path()), BlobHash([7; 32]));
     let size = Bytes::copy_from_slice(&(1_u64 << 60).to_le_bytes());
     assert_eq!(blobs.receive(hash, ChunkRanges::all(), size).await, Err(StoreError::NoRoom));
-    assert!(!blobs.made().await.unwrap().index().knows(&hash));
+    assert!(!blobs.made().await.unwrap().index().may_have(&hash));
 }
 
 #[tokio::test]

@@ -6,13 +6,13 @@
 
 use std::path::Path;
 
+use id_core::keyring::Admission;
 use id_proto::roster::{RosterId, SignedRecord};
 
 use super::{
     DataDir, DataDirError,
     files::{read_bounded, verify_checksum, with_checksum},
 };
-use crate::core::keyring::Admission;
 
 pub(super) const ADMISSION: &str = "admission";
 /// Maximum length of the file. Origin: this is four times the length of a topic and two join

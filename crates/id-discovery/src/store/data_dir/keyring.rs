@@ -8,6 +8,8 @@ use std::{
 
 pub(super) use id_client::local::KEYRING;
 use id_client::local::keyring_file::{KeyringFile, STATES, VERSION};
+use id_core::keyring::SecretHistory;
+pub use id_core::trust::KeptKeyring;
 use id_proto::{Network, SignedKeyring};
 use tracing::warn;
 
@@ -15,8 +17,6 @@ use super::{
     DataDir, DataDirError,
     files::{quarantine, with_checksum},
 };
-use crate::core::keyring::history::SecretHistory;
-pub use crate::core::trust::KeptKeyring;
 
 /// A claim to exclusive use of a directory's `network`, `keyring` and `roster` files. Dropping it
 /// releases the claim.

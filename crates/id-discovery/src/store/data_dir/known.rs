@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
+use id_core::membership::{PeerIps, SavedPeer, SavedState};
 use id_proto::{
     NetworkTag, SignedAnnouncement, TagSet,
     limits::{MAX_SIGNED_LEN, MAX_TAG_SET_LEN},
 };
 
 use super::files::{Verified, load_list, verify_checksum, with_checksum};
-use crate::core::membership::{PeerIps, SavedPeer, SavedState};
 
 /// Maximum number of peers in the file. Origin: this covers the maximum number of departed peers,
 /// and as many live ones.

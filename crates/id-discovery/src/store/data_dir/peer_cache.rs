@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
+use id_core::membership::{PeerIps, SavedState};
 use id_proto::{NetworkTag, SignedAnnouncement};
 
 use super::{DataDir, DataDirError, KNOWN, files, known, known::KnownPeer};
-use crate::core::membership::{PeerIps, SavedState};
 
 /// The peers that each network last saved or loaded.
 #[derive(Debug, Default)]

@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
+use id_core::trust::RekeyPlan;
 use id_proto::NetworkTag;
 
 use super::{
     DataDir, DataDirError,
     files::{read_bounded, verify_checksum, with_checksum},
 };
-use crate::core::trust::RekeyPlan;
 
 const REKEY: &str = "rekey";
 /// Maximum length of the file. Origin: this is four times the length for a full keyring.

@@ -8,12 +8,10 @@ use std::{
 
 use anyhow::{Result, ensure};
 use id_discovery::daemon::enrolment::Stored;
+use id_settings::{Join, Start};
 
 use super::only_hub;
-use crate::{
-    cli::logging::note,
-    settings::{Join, Start},
-};
+use crate::cli::logging::note;
 
 /// The process's terminal, whatever its standard input is.
 const TERMINAL: &str = if cfg!(windows) { "CONIN$" } else { "/dev/tty" };

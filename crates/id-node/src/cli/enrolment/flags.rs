@@ -3,16 +3,14 @@
 use std::path::Path;
 
 use anyhow::Result;
+use id_settings::{Given, Layers, Saved, Settings};
 
-use crate::{
-    cli::{
-        change::{report, undo_if_refused},
-        logging::note,
-        probe,
-        reload::request,
-        saved::{Update, in_last_network},
-    },
-    settings::{Given, Layers, Saved, Settings},
+use crate::cli::{
+    change::{report, undo_if_refused},
+    logging::note,
+    probe,
+    reload::request,
+    saved::{Update, in_last_network},
 };
 
 /// Saves the flags after `--no-start`. A node that runs already applies them.

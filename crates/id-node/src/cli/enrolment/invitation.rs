@@ -10,12 +10,12 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use id_discovery::daemon::text;
 use id_proto::roster::RosterInvitation;
+use id_settings::{Enrolment, Given, Join};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
     Node,
     cli::{hints::with_owner_hint, logging::note},
-    settings::{Enrolment, Given, Join},
 };
 
 const VARIABLE: &str = "ID_NODE_INVITATION";

@@ -8,7 +8,7 @@ use id_discovery::{
     daemon::{
         data_dir::{self, RuntimeFile},
         endpoint::{self, EndpointOptions},
-        enrolment::{self, Request, Search, Sponsor, Stored, Transition},
+        enrolment::{self, EnrolAction, Request, Search, Sponsor, Stored},
     },
     id_client::Client,
 };
@@ -126,14 +126,14 @@ impl Join {
     fn enrol(mut self) -> Result<Contacts> {
         let snapshot = Snapshot::take(&self.target.path)?;
         let before = &snapshot.stored;
-        let mut transition = before.transition(Request::Join(&self.invitation));
+        let mut action = before.action_for(Request::Join(&self.invitation));
         self.search.peers.retain(|peer| Some(peer.id) != before.me);
-        let is_running = transition == Transition::Stay && data_dir::is_locked(&self.target.path);
+        let is_running = action == EnrolAction::Stay && data_dir::is_locked(&self.target.path);
         let mut sponsor = None;
         if is_running && !self.target.starts {
             self.check_running(before)?;
         } else {
-            let dir = self.target.open(before, &transition)?;
+            let dir = self.target.open(before, &action)?;
             if self.is_revoked(&dir, before)? {
                 // Require a new invitation. A service repeats its `join` at each restart, and would
                 // otherwise undo its revocation by joining with a new identity.
@@ -146,7 +146,7 @@ impl Join {
                     "this machine was revoked, and gets a new identity; the old one is kept in {}",
                     kept.display()
                 ));
-                transition = Transition::Enter;
+                action = EnrolAction::Enter;
             }
             sponsor = self.redeem(&dir)?;
             if let Some(relay) = &self.target.inherited
@@ -155,7 +155,7 @@ impl Join {
                 self.target.inherited = None;
             }
         }
-        if transition == Transition::Stay && !may_have_used(before, &self.invitation) {
+        if action == EnrolAction::Stay && !may_have_used(before, &self.invitation) {
             let is_ephemeral = before.member().is_none_or(|it| it.expires.is_some());
             note(match is_ephemeral && (self.target.starts || !is_running) {
                 true => {
@@ -164,7 +164,7 @@ impl Join {
                 false => "the invitation was not needed, and is not used",
             });
         }
-        self.target.finish("joined", &snapshot, &transition)?;
+        self.target.finish("joined", &snapshot, &action)?;
         Ok(Contacts { peers: self.search.peers, sponsor })
     }
 

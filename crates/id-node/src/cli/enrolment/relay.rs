@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use hyper::{Request, StatusCode, header::HOST};
-use id_discovery::daemon::fetch_head;
+use id_discovery::{Relay, daemon::fetch_head};
 use id_proto::{
     SignedAnnouncement,
     hub::{self, Hub, MAX_HUBS},
     iroh_base::{PublicKey, RelayUrl},
 };
 use tokio::{net::TcpStream, time::timeout};
-
-use crate::endpoint::Relay;
 
 /// Origin: two round trips, with a retransmission.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,9 +8,9 @@ use id_discovery::{
     daemon::{data_dir::keyring, enrolment::Stored},
 };
 use id_proto::{Network, Ticket};
+use id_settings::{Given, Join, Settings};
 
 use super::confirmation::Confirmation;
-use crate::settings::{Given, Join, Settings};
 
 /// A validated `join` with such a ticket.
 pub(crate) struct SharedSecret {
@@ -31,8 +31,10 @@ impl SharedSecret {
         let path = Settings::data_dir_of(given);
         let stored = path.as_deref().and_then(|dir| Stored::read(dir).ok());
         // A return without flags keeps the saved ones.
-        if given.flags_to_save().is_empty() && stored.is_some_and(|it| !it.knows(&network)) {
-            given.keep_saved();
+        if given.flags_to_save().is_empty()
+            && stored.is_some_and(|it| !it.has_held_secret(&network))
+        {
+            given.disable_saving();
         }
         let bootstrap = given.with_file()?.options.bootstrap;
         let others = bootstrap.map(|it| format!(",{it}")).unwrap_or_default();
@@ -44,7 +46,7 @@ impl SharedSecret {
     pub(super) fn confirm(&self) -> Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
         let stored = Stored::read(path)?;
-        if !stored.is_private() || stored.knows(&self.network) {
+        if !stored.is_private() || stored.has_held_secret(&self.network) {
             return Ok(());
         }
         // The start would stay in the roster's network, whose operators choose the secret.

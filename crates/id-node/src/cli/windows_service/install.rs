@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use id_settings::system_service::{WINDOWS_NAME, WindowsDir};
 use windows_service::{
     service::{
         Service, ServiceAccess, ServiceAction, ServiceActionType, ServiceErrorControl,
@@ -25,7 +26,6 @@ use super::{
     status::{START_TIMEOUT, STOP_TIMEOUT},
     win32,
 };
-use crate::system_service::{WINDOWS_NAME, WindowsDir};
 
 const NODE: &str = "id-node.exe";
 const CLI: &str = "id-cli.exe";

@@ -9,12 +9,12 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use id_settings::system_service::WindowsDir;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 use windows_sys::Win32::System::Console::{STD_ERROR_HANDLE, STD_OUTPUT_HANDLE};
 
 use super::win32;
-use crate::system_service::WindowsDir;
 
 /// Length at which the log is rotated. Origin: a guess; Notepad still opens it.
 const MAX_LEN: u64 = 10 * 1024 * 1024;

@@ -3,15 +3,15 @@
 use std::{ffi::OsString, fs, process::ExitCode, sync::OnceLock};
 
 use anyhow::{Context, Result, bail};
+use id_settings::{
+    LogFormat, Options,
+    system_service::{WINDOWS_NAME, WindowsDir},
+};
 use windows_service::{define_windows_service, service_dispatcher};
 use windows_sys::Win32::Foundation::ERROR_FAILED_SERVICE_CONTROLLER_CONNECT;
 
 use super::{CONFIG_FILE, code_of, log, status, win32};
-use crate::{
-    cli::{EXIT_FAILURE, EXIT_USAGE, Given, logging},
-    settings::{LogFormat, Options},
-    system_service::{WINDOWS_NAME, WindowsDir},
-};
+use crate::cli::{EXIT_FAILURE, EXIT_USAGE, Given, logging};
 
 /// The function that runs a node. Windows passes no context to the service's entry point.
 static RUN_NODE: OnceLock<fn(&Given) -> ExitCode> = OnceLock::new();

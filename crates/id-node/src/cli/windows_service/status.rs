@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use id_settings::system_service::WINDOWS_NAME;
 use tracing::warn;
 use windows_service::{
     service::{
@@ -21,7 +22,6 @@ use super::log;
 use crate::{
     Node,
     cli::signals::{Request, controls::Controls},
-    system_service::WINDOWS_NAME,
 };
 
 /// Origin: `TimeoutStartSec` of the systemd unit.

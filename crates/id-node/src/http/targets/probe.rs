@@ -11,7 +11,7 @@ use std::{
 use futures::{StreamExt, stream::FuturesUnordered};
 use hyper::{Request, header::HOST};
 use id_client::{AddressPolicy, Client};
-use id_discovery::daemon::{Responder, fetch_head};
+use id_discovery::daemon::{Responder, fetch_head, probe::may_probe, responds_at};
 use id_proto::iroh_base::{PublicKey, TransportAddr};
 use iroh::Endpoint;
 use tokio::{
@@ -23,7 +23,6 @@ use super::{
     book::{Check, Found},
     listener::ip_of,
 };
-use crate::probe::{may_probe, responds_at};
 
 /// The header of `/livez` that names the node.
 pub(in crate::http) const ID_HEADER: &str = "id-node-id";

@@ -5,10 +5,11 @@ use id_proto::{
     iroh_base::SecretKey,
     roster::{RecordAction, RosterChange, RosterId, SignedRecord, Voucher},
 };
+use id_settings::service::parse_all;
 use proptest::{collection::vec, prelude::*, sample::Index};
 
 use super::*;
-use crate::services::{Config, parse_all, registry::Registry};
+use crate::services::{Config, registry::Registry};
 
 const NOW: u64 = 1_800_000_000;
 const LEASE: u32 = 3600;

@@ -11,6 +11,7 @@ use hyper::{
     http::uri::{Authority, PathAndQuery},
 };
 use id_discovery::daemon::fetch;
+use id_settings::service::{Host, Spec};
 use tokio::net::TcpStream;
 use tokio_rustls::{
     TlsConnector,
@@ -22,8 +23,6 @@ use tokio_rustls::{
     },
 };
 use tokio_util::either::Either;
-
-use crate::services::{backend::Host, spec::Spec};
 
 /// Maximum length of a response head. Origin: hyper's default; a backend may send large cookies.
 const MAX_HEAD_LEN: usize = 408 << 10;
@@ -124,6 +123,7 @@ mod tests {
     use std::pin::pin;
 
     use futures::FutureExt;
+    use id_settings::service::Check;
     use rustls::{
         ServerConfig,
         pki_types::PrivateKeyDer,
@@ -136,7 +136,6 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
-    use crate::services::spec::Check;
 
     /// Returns a check with these options, and the server's end of its connection.
     async fn start(options: &str) -> (impl Future<Output = Result<(), String>> + use<>, TcpStream) {

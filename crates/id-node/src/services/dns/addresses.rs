@@ -14,16 +14,17 @@ use std::{
 
 use futures::future::join_all;
 use id_client::AddressPolicy;
+use id_discovery::daemon::{
+    probe::{PROBE_TIMEOUT, may_probe},
+    responds_at,
+};
 use id_proto::iroh_base::{PublicKey, TransportAddr};
 use tokio::{
     sync::{Semaphore, SetOnce},
     time::{Instant, timeout, timeout_at},
 };
 
-use crate::{
-    probe::{PROBE_TIMEOUT, may_probe, responds_at},
-    services::{Shared, directory::Directory, lock},
-};
+use crate::services::{Shared, directory::Directory, lock};
 
 /// How long queries wait for a probe, measured from the probe's start. Origin: this is below
 /// HAProxy's timeout of 1 s.

@@ -77,7 +77,10 @@ async fn metrics_count_peers_without_identifying_them() {
         assert_eq!(value(&text, "id_table_peers{state=\"unverified\"}"), 0);
         assert_eq!(value(&text, "id_neighbours"), 1);
         assert_eq!(value(&text, "id_isolated"), 0);
-        assert_eq!(value(&text, &format!("id_build_info{{version={:?}}}", id_node::VERSION)), 1);
+        assert_eq!(
+            value(&text, &format!("id_build_info{{version={:?}}}", id_settings::VERSION)),
+            1
+        );
         assert!(value(&text, "id_announcements_believed_total") >= 1);
         assert_eq!(value(&text, "id_announcements_refused_total{reason=\"bad_signature\"}"), 0);
         assert!(samples(&text).iter().any(|name| name.starts_with("socket_")), "iroh's own");

@@ -10,8 +10,8 @@ use id_node::{
         Client,
         id_proto::{Network, PeerState, SecretChange, Tags},
     },
-    settings::with_listener,
 };
+use id_settings::with_listener;
 use serde_json::Value;
 use tokio::net::TcpListener;
 

@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use id_discovery::SecretSettings;
 use id_node::{
     DaemonOptions, Node,
-    services::{self, Services, Stream},
+    services::{self, Services},
 };
 use id_proto::{
     iroh_base::SecretKey,
     services::wire::{Request, Response},
 };
+use id_streams::Stream;
 use iroh::Endpoint;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -62,7 +63,7 @@ impl Host {
 
     /// Returns the first response to `request`, and the rest.
     pub(super) async fn send(&self, request: Request) -> (Response, Stream) {
-        let attach = services::attach(&self.program, addr(&self.node), &self.user, &request);
+        let attach = id_streams::attach(&self.program, addr(&self.node), &self.user, &request);
         let mut stream = awaited("the handover", attach).await.unwrap();
         (awaited("a response", stream.read()).await.unwrap(), stream)
     }
@@ -81,7 +82,7 @@ impl Host {
 }
 
 fn declare(specs: &[String], user: &SecretKey) -> services::Config {
-    let specs = services::parse_all(specs).unwrap();
+    let specs = id_settings::service::parse_all(specs).unwrap();
     services::Config { specs, users: [user.public()].into(), ..Default::default() }
 }
 

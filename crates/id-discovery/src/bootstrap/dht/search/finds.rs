@@ -2,6 +2,7 @@
 
 use std::net::SocketAddrV4;
 
+use id_core::Now;
 use id_proto::iroh_base::PublicKey;
 use rand::seq::SliceRandom;
 
@@ -10,7 +11,6 @@ use crate::bootstrap::dht::{
     Item,
     record::{Record, SlotId, SlotKind},
 };
-use crate::core::Now;
 
 impl Search {
     /// Adds a random sample of the announced slots to the poll. Attackers can announce any number.

@@ -2,12 +2,10 @@
 
 use std::{net::SocketAddrV4, sync::Arc};
 
+use id_core::View;
 use id_proto::iroh_base::PublicKey;
 
-use crate::{
-    bootstrap::dht::{Item, PublishError, line::Line, record::SlotId},
-    core::View,
-};
+use crate::bootstrap::dht::{Item, PublishError, line::Line, record::SlotId};
 
 /// An input of the search.
 #[derive(Debug, Clone)]

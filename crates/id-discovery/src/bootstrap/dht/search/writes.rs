@@ -1,5 +1,6 @@
 //! Where and when the search publishes its record.
 
+use id_core::{Now, Role};
 use rand::RngExt;
 
 use super::{ANNOUNCED_SEQ, Effect, Search, TRACKER_SEQ};
@@ -7,7 +8,6 @@ use crate::bootstrap::dht::{
     PublishError,
     record::{SlotId, SlotKind},
 };
-use crate::core::{Now, Role};
 use crate::net::status::DhtOutcome;
 
 impl Search {

@@ -3,19 +3,17 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use SlotKind::{Announced, Connected, Isolated, Tracker};
+use id_core::{Counts, Role, standing::DhtContact};
 
 use super::fixture::{
     MINUTE, UNIX_START, World, announced_by, id, ids, item, joined_by, millis, published_in,
     reports, secs,
 };
-use crate::{
-    bootstrap::dht::{
-        Item, PublishError,
-        poll::{MAX_ANNOUNCED, MAX_ANNOUNCED_OF_ADDR, MAX_AUTHORS, MAX_VALUES},
-        record::{SlotId, SlotKind},
-        search::{Effect, Event, MAX_MERGES, MAX_NAMED, POLL_TIMEOUT, Severity, TRACKER_SEQ},
-    },
-    core::{Counts, Role, standing::DhtContact},
+use crate::bootstrap::dht::{
+    Item, PublishError,
+    poll::{MAX_ANNOUNCED, MAX_ANNOUNCED_OF_ADDR, MAX_AUTHORS, MAX_VALUES},
+    record::{SlotId, SlotKind},
+    search::{Effect, Event, MAX_MERGES, MAX_NAMED, POLL_TIMEOUT, Severity, TRACKER_SEQ},
 };
 
 /// Returns a node with neighbours 1 and 2 and table entries 1 to 9, during a poll.

@@ -11,6 +11,7 @@ use futures::{
     future::{BoxFuture, pending, ready},
     stream::{self, BoxStream},
 };
+use id_core::{Role, View};
 use id_proto::iroh_base::PublicKey;
 use tokio::{
     sync::{mpsc, watch},
@@ -29,7 +30,6 @@ use crate::{
             skew::Skew,
         },
     },
-    core::{Role, View},
     net::Clock,
 };
 

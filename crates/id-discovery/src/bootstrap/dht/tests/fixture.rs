@@ -2,21 +2,19 @@
 
 use std::{sync::Arc, time::Duration};
 
+use id_core::{
+    Now, Role, View,
+    membership::{Entry, Knowledge, Moment, Stats},
+};
 use id_proto::{
     Network, PeerAnnouncement, SignedAnnouncement, Source,
     iroh_base::{PublicKey, SecretKey},
 };
 
-use crate::{
-    bootstrap::dht::{
-        Item,
-        record::{Records, SlotId, SlotKind},
-        search::{Effect, Event, Search, Severity},
-    },
-    core::{
-        Now, Role, View,
-        membership::{Entry, Moment, Stats, view::Knowledge},
-    },
+use crate::bootstrap::dht::{
+    Item,
+    record::{Records, SlotId, SlotKind},
+    search::{Effect, Event, Search, Severity},
 };
 
 /// The Unix time at which the virtual clock starts: the beginning of a minute.

@@ -12,19 +12,17 @@ use std::{
     time::Duration,
 };
 
+use id_core::{Now, Role};
 use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::fixture::{
     MINUTE, UNIX_START, announcement, id, item, key, millis, network, secs, view,
 };
-use crate::{
-    bootstrap::dht::{
-        Item,
-        record::{Records, SlotId, SlotKind},
-        search::{Effect, Event, Search, TRACKER_SEQ},
-    },
-    core::{Now, Role},
+use crate::bootstrap::dht::{
+    Item,
+    record::{Records, SlotId, SlotKind},
+    search::{Effect, Event, Search, TRACKER_SEQ},
 };
 
 const N_SERVERS: usize = 12;

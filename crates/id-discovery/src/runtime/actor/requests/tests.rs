@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use id_client::frame::read_frame;
+use id_core::membership::SyncEnd;
 use id_proto::{
     ErrorCode, MetaRequest, MetaResponse, PeerEntry, PeersPage, SignedAnnouncement, Source,
     limits::MAX_REQUEST_LEN, version::META_ALPN,
@@ -13,7 +14,6 @@ use iroh::{
 
 use super::*;
 use crate::{
-    core::membership::SyncEnd,
     net::{Access, AddressBook},
     rpc::{Service, synthetic::responder},
     testing::{announcement, endpoint},

@@ -1,26 +1,26 @@
-//! Starts a [`Rotation`], from its settings, its data directory or an invitation.
+//! Starts a [`Node`], from its settings, its data directory or an invitation.
 
 use std::sync::{Arc, OnceLock};
 
 use id_client::Hubs;
+use id_core::{
+    Role,
+    keyring::SigningKeys,
+    membership::MembershipConfig,
+    trust::{Files, Setup, Trust},
+};
 use id_proto::{Network, Seed, iroh_base::SecretKey, roster::RosterInvitation};
 use iroh::Endpoint;
 use tokio::sync::{mpsc, watch};
 use tracing::warn;
 
 use super::{
-    Rotation, SecretSettings, Served,
+    Node, SecretSettings, Served,
     enrolment::{self, Enrolled, Search},
     fresh_secret, storage,
-    task::{Parts, RotationTask},
+    task::{Parts, TrustTask},
 };
 use crate::{
-    core::{
-        Role,
-        keyring::SigningKeys,
-        membership::MembershipConfig,
-        trust::{Files, Setup, Trust},
-    },
     gossip::AppTopics,
     net::{Advertiser, Clock, Supervisor, hubs::RelayCounts},
     rpc::SecretsHandle,
@@ -36,18 +36,18 @@ const MAX_REQUESTS: usize = 16;
 /// hub, which takes 2 MB.
 const MAX_HINTS: usize = 512;
 
-impl SecretSettings {
+impl DataDir {
     /// Returns the network that a node with this data directory uses, and whether the configured
     /// secret was replaced.
-    pub fn in_use(&self, dir: &DataDir) -> (Network, bool) {
-        let me = dir.identity().unwrap_or_else(|_| SecretKey::generate()).public();
-        let secrets = self.load(dir).resume(me, self);
+    pub(crate) fn network_in_use(&self, settings: &SecretSettings) -> (Network, bool) {
+        let me = self.identity().unwrap_or_else(|_| SecretKey::generate()).public();
+        let secrets = self.load_trust(settings).resume(me, settings);
         (secrets.wanted().used, secrets.is_configured_replaced())
     }
 
-    fn load(&self, dir: &DataDir) -> Files {
-        dir.repair_keyring(&self.network);
-        storage::load(dir, Clock::start().now().unix)
+    fn load_trust(&self, settings: &SecretSettings) -> Files {
+        self.repair_keyring(&settings.network);
+        storage::load(self, Clock::start().now().unix)
     }
 }
 
@@ -110,7 +110,7 @@ impl Prepared {
     }
 
     /// Resolves the advertised hosts, and starts the node.
-    pub(crate) async fn start(self) -> Result<Rotation, NodeError> {
+    pub(crate) async fn start(self) -> Result<Node, NodeError> {
         let Launch { endpoint, config, .. } = &self.launch;
         let supervisor = Supervisor::inheriting();
         let advertiser = match self.launch.host {
@@ -122,11 +122,7 @@ impl Prepared {
 
     /// Starts the node. `advertiser` and `supervisor` are used only if this is the endpoint's first
     /// network.
-    fn start_with(
-        self,
-        advertiser: Advertiser,
-        supervisor: Supervisor,
-    ) -> Result<Rotation, NodeError> {
+    fn start_with(self, advertiser: Advertiser, supervisor: Supervisor) -> Result<Node, NodeError> {
         let Self { launch, claim, enrolled } = self;
         let Launch { endpoint, host, config, relay_counts, secrets: settings } = launch;
         let (events, is_first) = (EventSender::default(), host.is_none());
@@ -151,7 +147,8 @@ impl Prepared {
         let own_key = config.data_dir.as_ref().and_then(|dir| dir.make_operator_key().ok());
         let keys = SigningKeys { identity: endpoint.secret_key().clone(), operator: own_key };
         let policy = host.policy(&settings.network);
-        let files = unsaved.or_else(|| Some(settings.load(dir.as_ref()?))).unwrap_or_default();
+        let files =
+            unsaved.or_else(|| Some(dir.as_ref()?.load_trust(&settings))).unwrap_or_default();
         let setup = Setup {
             keys,
             role: host.role_for(config.role),
@@ -212,7 +209,7 @@ impl Prepared {
             secrets_dir: dir,
             uses_mdns,
         };
-        let task = RotationTask::new(parts, trust);
+        let task = TrustTask::new(parts, trust);
         let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
         let task =
             host.supervisor.spawn("secrets", task.run(request_queue, change_queue, hint_queue));
@@ -230,7 +227,7 @@ impl Prepared {
             host.supervisor.spawn_restarting("hubs", move || task.clone().run())
         });
         let first = context.network.clone();
-        Ok(Rotation {
+        Ok(Node {
             _token: host.supervisor.token(),
             first,
             topics: AppTopics::new(context, contexts.clone(), has_gossip.then_some(&host.topics)),

@@ -2,6 +2,13 @@
 
 use std::{panic::resume_unwind, sync::Arc, time::Duration};
 
+use id_core::{
+    Follow, KeyringHint, Role,
+    gossip::Notice,
+    keyring::Secrets,
+    overlay,
+    trust::{Exchange, Input, Outcome, Output, Reply, Saved, Surroundings, Trust},
+};
 use id_proto::{Network, iroh_base::EndpointAddr, roster::RosterInvitation};
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -12,14 +19,6 @@ use tracing::{info, warn};
 
 use super::{SecretSettings, standing_log::StandingLog, storage, sync, warnings};
 use crate::{
-    core::{
-        KeyringHint, Role,
-        keyring::Secrets,
-        overlay,
-        rotation::Follow,
-        trust::{Exchange, Input, Outcome, Output, Reply, Saved, Surroundings, Trust},
-    },
-    gossip::Notice,
     net::tracked,
     rpc::ChangeRequest,
     runtime::{Command, Host, Instance},
@@ -56,7 +55,7 @@ pub(super) struct Parts {
     pub(super) published: watch::Sender<Arc<Secrets>>,
 }
 
-pub(super) struct RotationTask {
+pub(super) struct TrustTask {
     parts: Parts,
     trust: Trust<Author>,
     saving: JoinSet<Saved>,
@@ -68,7 +67,7 @@ pub(super) struct RotationTask {
     standing: StandingLog,
 }
 
-impl RotationTask {
+impl TrustTask {
     pub(super) fn new(parts: Parts, trust: Trust<Author>) -> Self {
         let (saving, requests, search, deferred, standing) = Default::default();
         Self { parts, trust, saving, requests, search, deferred, standing }

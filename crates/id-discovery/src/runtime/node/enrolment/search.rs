@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use id_core::with_jitter;
 use id_proto::iroh_base::EndpointAddr;
 use iroh::Endpoint;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::EnrolError;
-use crate::{bootstrap::dns::oneshot::Location, core::with_jitter, net::HostConfig};
+use crate::{bootstrap::dns::oneshot::Location, net::HostConfig};
 
 /// Head start of each source or node before the next. Origin: a handshake between continents.
 const STAGGER: Duration = Duration::from_millis(500);

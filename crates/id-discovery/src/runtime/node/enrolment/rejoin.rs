@@ -30,7 +30,7 @@ pub async fn join_before_start(
     Ok(redeem_before_start(endpoint, Some(dir), invitation, name, search).await?.sponsor)
 }
 
-pub(in crate::runtime::rotation) async fn redeem_before_start(
+pub(in crate::runtime::node) async fn redeem_before_start(
     endpoint: &Endpoint,
     dir: Option<&Arc<DataDir>>,
     invitation: (&RosterInvitation, &[Seed]),

@@ -1,8 +1,7 @@
 //! Logs the warnings about a node's secrets and roster.
 
+use id_core::{roster::Expiring, trust::Warning};
 use tracing::{info, warn};
-
-use crate::core::{roster::Expiring, trust::Warning};
 
 pub(super) fn log(warning: &Warning) {
     match warning {

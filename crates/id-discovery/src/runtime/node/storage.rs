@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{
-    core::trust::{Files, Write},
-    store::data_dir::{DataDir, DataDirError, admission, rekey::rekey_plan},
-};
+use id_core::trust::{Files, Write};
+
+use crate::store::data_dir::{DataDir, DataDirError, admission, rekey::rekey_plan};
 
 /// Returns the files of the previous run. `now` is the Unix time.
 pub(super) fn load(dir: &DataDir, now: Duration) -> Files {

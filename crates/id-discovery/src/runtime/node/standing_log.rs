@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use id_proto::{Standing, StandingState};
 use tracing::{info, warn};
-
-use crate::core::standing::{Standing, StandingState};
 
 /// Time for which an isolation must last to be logged, and the interval of checks while joining.
 /// Origin: a node whose last neighbour has left finds another within a few dials.

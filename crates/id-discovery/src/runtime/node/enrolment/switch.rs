@@ -1,4 +1,4 @@
-//! Performs a [`Transition`]: sets a network's files aside, and restores them on a return.
+//! Performs a [`EnrolAction`]: sets a network's files aside, and restores them on a return.
 //!
 //! Blobs and saved settings leave the directory before another network is recorded, and come back
 //! only after their own is. Every start repeats that last step, which completes an interrupted
@@ -6,17 +6,15 @@
 
 use std::path::{Path, PathBuf};
 
+use id_core::trust::SecretSettings;
 use id_proto::Network;
 use tracing::{info, warn};
 
 use super::{
     EnrolError,
-    transition::{Fingerprint, Request, Stored, Transition},
+    action::{EnrolAction, Fingerprint, Request, Stored},
 };
-use crate::{
-    core::trust::SecretSettings,
-    store::data_dir::{DataDir, DataDirError, previous},
-};
+use crate::store::data_dir::{DataDir, DataDirError, previous};
 
 /// Prepares `dir` for a start with `secrets`, and records the network. Returns that network, and
 /// whether the configured secret was replaced.
@@ -25,7 +23,7 @@ use crate::{
 ///
 /// Fails if the data directory cannot be read or written.
 pub fn start(dir: &DataDir, secrets: &SecretSettings) -> Result<(Network, bool), EnrolError> {
-    let (mut network, mut is_replaced) = secrets.in_use(dir);
+    let (mut network, mut is_replaced) = dir.network_in_use(secrets);
     let stored = Stored::read(dir.path())?;
     // A roster overrides any secret for its topic, except that of a network which the node has left.
     if network.tag() != secrets.network.tag() && stored.has_left(&secrets.network) {
@@ -33,16 +31,16 @@ pub fn start(dir: &DataDir, secrets: &SecretSettings) -> Result<(Network, bool),
     }
     let request = Request::Start(&network, &secrets.accepted);
     let mut has_left = false;
-    match stored.transition(request) {
-        Transition::Stay => {}
-        Transition::Resume(from) => {
+    match stored.action_for(request) {
+        EnrolAction::Stay => {}
+        EnrolAction::Resume(from) => {
             resume(dir, &stored, &from, request)?;
-            (network, is_replaced) = secrets.in_use(dir);
+            (network, is_replaced) = dir.network_in_use(secrets);
         }
-        transition => {
+        action => {
             let tags = secrets.accepted.iter().chain([&network]).map(Network::tag).collect();
             let next = Fingerprint { roster: None, secrets: tags };
-            has_left = vacate(dir, &stored, &transition, &next)?;
+            has_left = vacate(dir, &stored, &action, &next)?;
         }
     }
     dir.save_network(&network)?;
@@ -58,10 +56,10 @@ pub fn start(dir: &DataDir, secrets: &SecretSettings) -> Result<(Network, bool),
 pub(super) fn vacate(
     dir: &DataDir,
     stored: &Stored,
-    transition: &Transition,
+    action: &EnrolAction,
     next: &Fingerprint,
 ) -> Result<bool, DataDirError> {
-    let must_leave = *transition == Transition::Replace || is_in_the_way(dir, stored, next);
+    let must_leave = *action == EnrolAction::Replace || is_in_the_way(dir, stored, next);
     must_leave.then(|| leave(dir, stored)).transpose().map(|kept| kept.is_some())
 }
 

@@ -1,12 +1,12 @@
-//! Changes the secret of a node's network without interruption.
+//! A running node: an instance, and the task that follows its network's secrets and roster.
 //!
-//! For a while the node is in the topics of both secrets, with one table. An operator adds a secret,
-//! switches to it, and removes the old one. Each step produces a new keyring, which spreads from node
-//! to node.
+//! A change of the secret does not interrupt the node, which is in the topics of both secrets for a
+//! while, with one table. An operator adds a secret, switches to it, and removes the old one. Each
+//! step produces a new keyring, which spreads from node to node.
 //!
-//! The core's [`Trust`](crate::core::trust::Trust) decides each step, and the [`task`] performs it:
+//! The core's [`Trust`](id_core::trust::Trust) decides each step, and the [`task`] performs it:
 //! [`sync`] makes its requests, [`storage`] writes its files, and the core's
-//! [`Switch`](crate::core::rotation::Switch) enters and leaves the topics.
+//! `Switch` enters and leaves the topics.
 //!
 //! A revocation replaces the secret in one step. Until the old topic is left, it serves only
 //! members.
@@ -29,6 +29,8 @@ use tokio::{
 };
 use tokio_util::task::{AbortOnDropHandle, task_tracker::TaskTrackerToken};
 
+pub use id_core::trust::SecretSettings;
+
 pub use self::reader::{NetworkChanges, Reader};
 pub(crate) use self::start::{Launch, Prepared};
 use self::task::Request;
@@ -37,7 +39,6 @@ use super::{
     host::{ClaimedHost, Host},
     instance::Instance,
 };
-pub use crate::core::trust::SecretSettings;
 use crate::{
     gossip::AppTopics, net::closer::await_tasks, rpc::SecretsHandle,
     store::data_dir::keyring::SecretsClaim,
@@ -53,7 +54,7 @@ fn fresh_secret() -> String {
 
 /// A node, and the task that follows its secrets and roster.
 #[derive(Debug)]
-pub(crate) struct Rotation {
+pub(crate) struct Node {
     /// The network in which the node started.
     pub(crate) first: Network,
     pub(crate) topics: AppTopics,
@@ -88,7 +89,7 @@ impl Drop for Served {
     }
 }
 
-impl Rotation {
+impl Node {
     pub(crate) fn claimed_host(&self) -> &ClaimedHost {
         &self.served.claimed
     }
@@ -110,8 +111,8 @@ impl Rotation {
     }
 
     /// Returns whether the secret of `network` is or was accepted.
-    pub(crate) fn knows(&self, network: &Network) -> bool {
-        self.served.handle.current().knows(network.tag())
+    pub(crate) fn has_held_secret(&self, network: &Network) -> bool {
+        self.served.handle.current().has_held_secret(network.tag())
     }
 
     /// Returns whether the configured secret was replaced.

@@ -2,6 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use id_core::{
+    keyring::Admission,
+    roster::{Member, Roster},
+};
 use id_proto::{
     Network, NetworkTag,
     iroh_base::PublicKey,
@@ -9,10 +13,6 @@ use id_proto::{
 };
 
 use crate::{
-    core::{
-        keyring::Admission,
-        roster::{Member, Roster},
-    },
     net::Clock,
     store::data_dir::{self, DataDirError, admission, previous},
 };
@@ -32,7 +32,7 @@ pub enum Request<'a> {
 
 /// The work that a [`Request`] needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Transition {
+pub enum EnrolAction {
     /// No work is needed, because the directory is in the requested state.
     Stay,
     /// Return to the network whose files are in this directory.
@@ -210,18 +210,18 @@ impl Stored {
     }
 
     /// Returns whether `network` is the last network, under any of its secrets.
-    pub fn knows(&self, network: &Network) -> bool {
+    pub fn has_held_secret(&self, network: &Network) -> bool {
         self.secrets.contains(&network.tag())
     }
 
     /// Returns whether `network` is not the node's, but one that it has left. A member without a
     /// keyring cannot tell, because it has forgotten the secrets of its own.
     pub fn has_left(&self, network: &Network) -> bool {
-        if self.knows(network) || (self.is_home() && self.home.is_none()) {
+        if self.has_held_secret(network) || (self.is_home() && self.home.is_none()) {
             return false;
         }
         let mut kept = previous::all(&self.path).into_iter().flat_map(|it| Self::read(&it));
-        kept.any(|it| it.knows(network) && !it.belongs_to(&self.fingerprint()))
+        kept.any(|it| it.has_held_secret(network) && !it.belongs_to(&self.fingerprint()))
     }
 
     /// Returns the network in which `request` resumes this directory, under its saved secret.
@@ -237,11 +237,11 @@ impl Stored {
     /// Returns whether `request` is a start with a secret of the last network.
     fn is_started_by(&self, request: Request<'_>) -> bool {
         matches!(request, Request::Start(new, accepted)
-            if accepted.iter().chain([new]).any(|it| self.knows(it)))
+            if accepted.iter().chain([new]).any(|it| self.has_held_secret(it)))
     }
 
     /// Decides what `request` does.
-    pub fn transition(&self, request: Request<'_>) -> Transition {
+    pub fn action_for(&self, request: Request<'_>) -> EnrolAction {
         use Request::{Init, Join, Leave, Start};
         let current = self.network.as_ref().map(Network::topic);
         let roster = self.roster.as_ref();
@@ -250,31 +250,31 @@ impl Stored {
         // copy, which would undo revocations.
         let is_damaged = self.has_lost_roster() || is_home && self.home.is_none();
         match request {
-            Init(topic) if is_damaged && current == Some(topic) => return Transition::Stay,
+            Init(topic) if is_damaged && current == Some(topic) => return EnrolAction::Stay,
             Join(new) if is_damaged && self.roster_id() == Some(new.roster) => {
-                return Transition::Enter;
+                return EnrolAction::Enter;
             }
             // Release 0.1.6 took a member's files along into an open network.
             Start(..) if !self.has_secret && roster.is_some() => {}
-            Start(..) if self.is_started_by(request) => return Transition::Stay,
+            Start(..) if self.is_started_by(request) => return EnrolAction::Stay,
             _ => {}
         }
         if !matches!(request, Leave)
             && !(is_home && self.satisfies(request))
             && let Some(path) = self.resumable(request)
         {
-            return Transition::Resume(path);
+            return EnrolAction::Resume(path);
         }
         match (request, current) {
-            (Init(new), Some(topic)) if is_home && new == topic => Transition::Stay,
-            (Join(_), _) if is_home && self.satisfies(request) => Transition::Stay,
-            (Init(_), Some(topic)) => Transition::Refuse(topic.to_owned()),
+            (Init(new), Some(topic)) if is_home && new == topic => EnrolAction::Stay,
+            (Join(_), _) if is_home && self.satisfies(request) => EnrolAction::Stay,
+            (Init(_), Some(topic)) => EnrolAction::Refuse(topic.to_owned()),
             (Join(new), _) if is_home && roster.map(Roster::id) == Some(new.roster) => {
-                Transition::Enter
+                EnrolAction::Enter
             }
-            (Leave, None) if roster.is_none() => Transition::Stay,
-            _ if !self.is_private() => Transition::Enter,
-            _ => Transition::Replace,
+            (Leave, None) if roster.is_none() => EnrolAction::Stay,
+            _ if !self.is_private() => EnrolAction::Enter,
+            _ => EnrolAction::Replace,
         }
     }
 

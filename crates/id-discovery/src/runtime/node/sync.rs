@@ -3,11 +3,10 @@
 use std::{ops::ControlFlow, time::Duration};
 
 use id_client::{AskError, Client, FailKind, Session};
+use id_core::trust::{Call, Exchange, Outcome};
 use id_proto::roster::SyncResponse;
 use iroh::Endpoint;
 use tokio::time::timeout;
-
-use crate::core::trust::{Call, Exchange, Outcome};
 
 /// Timeout of each step of a request. Origin: it allows for a few round trips over a satellite
 /// link.

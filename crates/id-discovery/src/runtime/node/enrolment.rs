@@ -1,9 +1,9 @@
 //! Founds or joins a roster, before the node starts.
 
+mod action;
 mod rejoin;
 mod search;
 mod switch;
-mod transition;
 
 use std::{
     net::SocketAddr,
@@ -17,6 +17,12 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt};
 use id_client::{AskError, Client, FailKind, hub_internals::subnet};
+use id_core::{
+    LARGE,
+    keyring::{Secrets, SigningKeys},
+    roster::{JoinRefusal, Roster, Via, with_id},
+    trust::Files,
+};
 use id_proto::{
     Network, NetworkError, Seed, SignedAnnouncement, SyncRequest,
     hub::{self, Hub},
@@ -29,21 +35,15 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 pub(super) use self::rejoin::redeem_before_start;
+use self::{action::Fingerprint, rejoin::stay};
 pub use self::{
+    action::{EnrolAction, Request, Stored},
     rejoin::join_before_start,
     search::Search,
     switch::start,
-    transition::{Request, Stored, Transition},
 };
-use self::{rejoin::stay, transition::Fingerprint};
 use super::{fresh_secret, storage};
 use crate::{
-    core::{
-        keyring::{Secrets, SigningKeys},
-        roster::{JoinRefusal, Roster, Via, with_id},
-        scale::LARGE,
-        trust::Files,
-    },
     net::{Clock, address_book::socket_of},
     store::data_dir::{DataDir, DataDirError},
 };
@@ -131,18 +131,18 @@ impl Enrolled {
 /// Fails if the node is in another private network, or its data directory cannot be written.
 pub fn found(dir: &Arc<DataDir>, topic: &str, name: Option<String>) -> Result<(), EnrolError> {
     let (stored, request) = (Stored::read(dir.path())?, Request::Init(topic));
-    let transition = stored.transition(request);
-    match &transition {
-        Transition::Stay => return Ok(()),
-        Transition::Refuse(topic) => return Err(EnrolError::OtherNetwork(topic.clone())),
-        Transition::Resume(from) => return Ok(switch::resume(dir, &stored, from, request)?),
-        Transition::Enter | Transition::Replace => {}
+    let action = stored.action_for(request);
+    match &action {
+        EnrolAction::Stay => return Ok(()),
+        EnrolAction::Refuse(topic) => return Err(EnrolError::OtherNetwork(topic.clone())),
+        EnrolAction::Resume(from) => return Ok(switch::resume(dir, &stored, from, request)?),
+        EnrolAction::Enter | EnrolAction::Replace => {}
     }
     let now = Clock::start().now().unix;
     let keys = SigningKeys { identity: dir.identity()?, operator: Some(dir.make_operator_key()?) };
     let network = Network::derive(topic, &fresh_secret())?;
     let secrets = Secrets::found(network, &keys, name, now).map_err(|_| EnrolError::Name)?;
-    enter(dir, &stored, &transition, &[], Files::of(&secrets))
+    enter(dir, &stored, &action, &[], Files::of(&secrets))
 }
 
 /// Queries a member to find out whether the node was revoked from `roster`. Only a signed
@@ -211,15 +211,15 @@ pub(super) async fn redeem(
     // A program may keep its key outside the directory.
     let stored = dir.map(|dir| Stored::read(dir.path())).transpose()?;
     let stored = dir.zip(stored.map(|it| Arc::new(it.with_id(endpoint.id()))));
-    let transition = stored.as_ref().map(|(_, it)| it.transition(Request::Join(invitation)));
-    if let (Some((dir, stored)), Some(Transition::Resume(from))) = (&stored, &transition) {
+    let action = stored.as_ref().map(|(_, it)| it.action_for(Request::Join(invitation)));
+    if let (Some((dir, stored)), Some(EnrolAction::Resume(from))) = (&stored, &action) {
         let (stored, from, invitation) = (stored.clone(), from.clone(), invitation.clone());
         let resume = move |dir: &Arc<DataDir>| {
             Ok(switch::resume(dir, &stored, &from, Request::Join(&invitation))?)
         };
         off_thread(dir, resume).await?;
     }
-    if let (Some(dir), Some(Transition::Stay | Transition::Resume(_))) = (dir, &transition)
+    if let (Some(dir), Some(EnrolAction::Stay | EnrolAction::Resume(_))) = (dir, &action)
         && let Some(enrolled) = stay(endpoint, dir, (invitation, hosts), name.clone()).await?
     {
         return Ok(enrolled);
@@ -241,7 +241,7 @@ pub(super) async fn redeem(
             .map_err(|_| EnrolError::Name)
     };
     sign()?;
-    let replaces = transition == Some(Transition::Replace);
+    let replaces = action == Some(EnrolAction::Replace);
     let ask = |member: EndpointAddr| async move {
         // Honour `Busy` only from a peer that the search was given, so that a stranger on the local
         // network cannot prolong the search.
@@ -278,9 +278,9 @@ pub(super) async fn redeem(
     };
     let (sponsor, session, network, files) = search.run(endpoint, ask).await?;
     let met_at = session.paths().iter().find_map(socket_of);
-    if let Some(((dir, stored), transition)) = stored.zip(transition) {
+    if let Some(((dir, stored), action)) = stored.zip(action) {
         let (hosts, files) = (hosts.to_vec(), files.clone());
-        let write = move |dir: &Arc<DataDir>| enter(dir, &stored, &transition, &hosts, files);
+        let write = move |dir: &Arc<DataDir>| enter(dir, &stored, &action, &hosts, files);
         off_thread(dir, write).await?;
     }
     // Fetch some peers to save, because the members named in the invitation may be gone by the next
@@ -374,13 +374,13 @@ fn failure(error: AskError) -> EnrolError {
 fn enter(
     dir: &DataDir,
     stored: &Stored,
-    transition: &Transition,
+    action: &EnrolAction,
     hosts: &[Seed],
     files: Files,
 ) -> Result<(), EnrolError> {
     let secrets = files.kept.history.0.iter().map(|(tag, _)| *tag).collect();
     let next = Fingerprint { roster: files.roster.as_ref().map(Roster::id), secrets };
-    switch::vacate(dir, stored, transition, &next)?;
+    switch::vacate(dir, stored, action, &next)?;
     dir.save_hosts(hosts)?;
     files.into_save().try_perform(|it| storage::write(Some(dir), it)).1?;
     Ok(switch::reclaim(dir, &[])?)
