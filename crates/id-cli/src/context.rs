@@ -113,7 +113,7 @@ impl CommandContext {
     /// Records the peers that `peers` found in `network`.
     pub(crate) fn learn(&self, network: &Network, found: &Document) {
         if let Some(mut listed) = self.listed() {
-            listed.learn(network, found);
+            listed.learn(network, found, self.local().addr().as_ref());
             let roster = self.local().roster().filter(|it| it.topic() == network.topic());
             roster.iter().for_each(|roster| listed.mark_namesakes(roster));
         }
@@ -123,6 +123,11 @@ impl CommandContext {
     /// it has a random one. The caller must not close it.
     pub(crate) async fn endpoint(&self, relay: Relays, key: Option<SecretKey>) -> Result<Endpoint> {
         self.cached(Spec { relay, key, beside: None }).await
+    }
+
+    /// Returns the endpoint for a query of this machine's node, if that has no socket.
+    pub(crate) async fn local_endpoint(&self) -> Result<Endpoint> {
+        self.endpoint(Relays::NONE, self.local().key()).await
     }
 
     /// Like [`Self::endpoint`], for requests that this machine's `node` serves only to local programs.

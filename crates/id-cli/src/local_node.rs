@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::Result;
 use id_client::{
+    Target,
     id_proto::{
         DEFAULT_TOPIC, Invitation, Network, NetworkTag,
         iroh_base::{EndpointAddr, PublicKey, SecretKey},
@@ -100,11 +101,20 @@ impl LocalNode {
     /// settings accept.
     pub(crate) fn with_other_secrets(&self, network: Network) -> Network {
         let network = self.with_saved_secrets(network);
-        let dir = self.data_dir.as_deref().filter(|_| self.is_in(&network));
-        let secret = dir.and_then(running_accepted_secret).and_then(|file| read_secret(&file).ok());
-        let accepted = secret.and_then(|secret| Network::derive(network.topic(), &secret).ok());
-        let is_new = |it: &Network| !network.tags().contains(&it.tag());
-        accepted.filter(is_new).into_iter().fold(network, Network::accepting)
+        let is_new = |it: &Network| self.is_in(&network) && !network.tags().contains(&it.tag());
+        self.accepted_secret().filter(is_new).into_iter().fold(network, Network::accepting)
+    }
+
+    /// Returns the network of the secret that the running node's settings accept.
+    fn accepted_secret(&self) -> Option<Network> {
+        let file = running_accepted_secret(self.data_dir.as_deref()?)?;
+        Network::derive(&self.runtime.as_ref()?.topic, &read_secret(&file).ok()?).ok()
+    }
+
+    /// Returns the node as a target, which follows its restarts and changes of the secret.
+    pub(crate) fn target(&self) -> Target {
+        let target = self.named_dir.as_ref().map_or_else(Target::local, Target::in_data_dir);
+        target.managed().accepting(self.accepted_secret())
     }
 
     /// Returns the node's secret history, if readable.

@@ -43,6 +43,12 @@ impl Relays {
         Self { servers: settings.relay.clone(), hubs: settings.uses_hubs().then(known) }
     }
 
+    /// Returns the same relays for another secret of the network.
+    pub(crate) fn in_network(&self, network: &Network) -> Self {
+        let hubs = self.hubs.clone().map(|it| KnownHubs { network: network.clone(), ..it });
+        Self { servers: self.servers.clone(), hubs }
+    }
+
     /// Returns whether an endpoint for `other` serves as well. Its tokens depend on the secret.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let tag = |it: &Self| it.hubs.as_ref().map(|it| it.network.tag());

@@ -43,6 +43,7 @@ use crate::{
     },
     exit::CliError,
     filter::PeerFilter,
+    known::MAX_KNOWN,
     local_node::{LocalNode, other_network},
     output::{EdgeUse, Format},
     progress::ProgressMode,
@@ -67,6 +68,9 @@ pub(crate) use self::{
 /// Upper bound of the adaptive concurrency. Origin: it bounds memory, as each query takes 0.35 MB.
 const MAX_CONCURRENCY: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 
+/// Maximum number of peers in the plain table, and in the table of a node.
+pub(crate) const MAX_LISTED: NonZeroUsize = NonZeroUsize::new(MAX_KNOWN).unwrap();
+
 /// Settings of `peers`.
 #[derive(Debug)]
 pub(crate) struct PeersSettings {
@@ -85,11 +89,12 @@ pub(crate) struct PeersSettings {
     pub(crate) limits: Limits,
     /// Whether the first seed is this machine's node.
     pub(crate) is_local: bool,
-    /// The data directory of that node.
+    /// The first seed, unless the source is gossip.
+    pub(crate) target: Option<id_client::Target>,
+    /// The data directory of this machine's node, if it is that seed.
     pub(crate) local_dir: Option<PathBuf>,
-    /// Whether the only seed is this machine's node, and the signatures in its table are accepted
-    /// without verification.
-    pub(crate) trusts_seed: bool,
+    /// Whether the list of that node is all that is wanted.
+    pub(crate) is_list: bool,
     pub(crate) max_concurrency: NonZeroUsize,
     /// Whether the limit on peers grows with the table of this machine's node.
     pub(crate) fits_own_table: bool,
@@ -149,7 +154,7 @@ pub(crate) struct AskSettings {
 }
 
 impl PeersSettings {
-    pub(crate) fn new(args: PeersArgs, local: &LocalNode) -> Result<Self> {
+    pub(crate) fn new(args: PeersArgs, local: &LocalNode, is_verbose: bool) -> Result<Self> {
         let (node, bootstrap) = (args.node.as_deref(), args.crawl.bootstrap_peers());
         let given = node.into_iter().chain(bootstrap.clone());
         let network = network(&args.network, local, given.clone())?;
@@ -191,23 +196,46 @@ impl PeersSettings {
             && !args.limits_peers()
             && args.resume.is_none()
             && (network.is_private() || args.crawl.depth == 0);
+        let target = match &source {
+            Source::Gossip(_) => None,
+            Source::Rpc(_) if is_local && !has_secret(&args.network) => Some(local.target()),
+            Source::Rpc(_) if is_local => Some(local.target().with_network(network.clone())),
+            Source::Rpc(seeds) => {
+                Some(id_client::Target::of_node(seeds[0].clone(), network.clone()))
+            }
+        };
+        let mut limits = Limits {
+            max_edges: if shows_edges || args.check { MAX_EDGES } else { 0 },
+            ..limits(&args.crawl)
+        };
+        // For the plain table, query only the start node, which already knows which peers are up.
+        // Dialling them would only add a wait for peers behind firewalls.
+        if args.is_plain_table() && !is_verbose && target.is_some() {
+            limits.max_depth = Depth::Hops(0);
+            if !args.limits_peers() {
+                limits.max_peers = MAX_LISTED;
+            }
+        }
+        let is_only_local = is_local
+            && matches!(&source, Source::Rpc(seeds) if seeds.len() == 1)
+            && limits.max_depth == Depth::Hops(0)
+            && !args.probe;
         Ok(Self {
+            is_list: is_only_local && !args.check && args.resume.is_none(),
+            target,
             wanted,
             source,
             key,
-            relay,
+            // Relays are of no use for a query of this machine's node alone.
+            relay: if is_only_local { Relays::NONE } else { relay },
             network,
             mdns: !args.no_mdns,
             bootstrap_dns: args.bootstrap_dns.map(|names| names.0).unwrap_or_default(),
             max_concurrency: max_concurrency(&args.crawl),
-            limits: Limits {
-                max_edges: if shows_edges || args.check { MAX_EDGES } else { 0 },
-                ..limits(&args.crawl)
-            },
+            limits,
             is_local,
             local_dir,
             crawls,
-            trusts_seed: false,
             fits_own_table,
             check: args.check,
             probe: args.probe,
@@ -216,6 +244,12 @@ impl PeersSettings {
             handover,
             output,
         })
+    }
+
+    /// Follows a change of the network's secret.
+    pub(crate) fn set_network(&mut self, network: &Network) {
+        self.network = network.clone();
+        self.relay = self.relay.in_network(network);
     }
 }
 
@@ -492,12 +526,16 @@ pub(crate) fn shown_node(args: &NetworkArgs, local: &LocalNode) -> Result<Option
     let topic = args.topic.as_deref().map(seen).filter(|it| it != DEFAULT_TOPIC);
     let is_meant =
         args.topic.is_none() || topic.as_ref() == local.runtime.as_ref().map(|it| &it.topic);
-    let has_secret = args.topic_secret.is_some()
+    Ok(if is_meant && !has_secret(args) { ShownNode::of(local)? } else { None })
+}
+
+/// Returns whether an argument or a variable gives the secret.
+fn has_secret(args: &NetworkArgs) -> bool {
+    args.topic_secret.is_some()
         || args.topic_secret_file.is_some()
         || ["ID_CLI_TOPIC_SECRET", "ID_CLI_TOPIC_SECRET_FILE"]
             .into_iter()
-            .any(|it| variable(it).is_some());
-    Ok(if is_meant && !has_secret { ShownNode::of(local)? } else { None })
+            .any(|it| variable(it).is_some())
 }
 
 /// Returns the topic and secret from the arguments, an invitation, or the local node.

@@ -48,7 +48,7 @@ impl Peer {
         if let Some(connection) = last.as_ref().filter(|it| it.close_reason().is_none()) {
             return Ok(connection.clone());
         }
-        let connecting = id_client::connect(
+        let connecting = id_client::internals::connect(
             &self.endpoint,
             self.addr.clone(),
             iroh_blobs::ALPN,

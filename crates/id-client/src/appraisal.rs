@@ -9,16 +9,17 @@ use id_proto::{
 };
 
 use crate::{
-    AskError, Client, Crawl, CrawlReport, CrawledPeer, FailKind, PeerStatus, StartNode, StopReason,
-    Verdict,
+    AskError, Client, Crawl, CrawlReport, CrawledPeer, FailKind, PeerStatus, StopReason, Verdict,
     client::snapshot::Report,
+    clock::Instant,
+    start_node::StartNode,
     verdict::{MAX_CHECKED_SEEDS, Reading, request_verdict},
 };
 
 /// The verdict on a crawl, and the states at the start node that it rests on.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Appraisal {
+    /// Whether a start node had a complete list.
     pub verdict: Verdict,
     /// The number of members that a complete list omits, because they lack the client's secret.
     pub n_omitted: u64,
@@ -27,18 +28,30 @@ pub struct Appraisal {
     pub states: Option<Vec<StatedPeer<SignedAnnouncement>>>,
 }
 
+/// What preceded a crawl in its call.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) client: Client,
+    pub(crate) seeds: Vec<EndpointAddr>,
+    /// The first seed, if it was queried.
+    pub(crate) first: Option<StartNode>,
+    /// The start of the call's timeout.
+    pub(crate) since: Instant,
+}
+
 impl Crawl {
-    /// Like [`Crawl::finish`] and [`Verdict::of_crawl`], for a crawl that was started
-    /// [with reports](crate::Crawler::with_reports). Further requests have the timeout of `client`.
+    /// Like [`Crawl::finish`] and [`Verdict::of_crawl`] together.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless the crawl [continues a call](crate::Crawler::continue_from).
     #[doc(hidden)]
-    pub async fn conclude(
-        mut self,
-        client: &Client,
-        seeds: &[EndpointAddr],
-        first: Option<&StartNode>,
-    ) -> (CrawlReport, Appraisal) {
-        let reports = self.take_reports();
+    pub async fn conclude(mut self) -> (CrawlReport, Appraisal) {
+        let (call, reports) = self.take_call().expect("the crawl continues a call");
         let report = self.finish().await;
+        let time_left = report.limits.timeout.saturating_sub(call.since.elapsed());
+        let client = &call.client.with_timeout(time_left.min(report.limits.connect_timeout));
+        let (seeds, first) = (&call.seeds, call.first.as_ref());
         let seeds = Seeds { report: &report, client, seeds, first, reports: Some(&reports) };
         let appraisal = seeds.appraise().await;
         (report, appraisal)
@@ -153,7 +166,7 @@ impl Seeds<'_> {
             _ => StartNode::query(self.client, seed.clone()).await.reading,
         };
         if let Verdict::Failed(_) = reading.verdict {
-            let reading = self.before_stop(peer, before).unwrap_or(reading);
+            let reading = before_stop(peer, before).unwrap_or(reading);
             return Report { reading, states: None };
         }
         if self.reports.is_none() || self.report.stopped_by == Some(StopReason::Interrupted) {
@@ -166,21 +179,6 @@ impl Seeds<'_> {
         Report::new(reading, self.client.within_timeout(states).await)
     }
 
-    /// Returns a complete reading for a node that no longer responds, if its list is still good.
-    fn before_stop(&self, peer: &CrawledPeer, before: Option<&StartNode>) -> Option<Reading> {
-        // A node may stop, or change its secret, during a long crawl. Its list is then still
-        // accepted if the node reported a complete table just before the crawl, and the list has at
-        // least as many peers as that table had.
-        let covers_complete_table = before.zip(peer.told).is_some_and(|(node, told)| {
-            node.reading.verdict.is_complete() && told.n_peers >= node.reading.table_size
-        });
-        // A cached response was checked when it was saved.
-        (is_cached(peer) || covers_complete_table && self.reports.is_none()).then(|| Reading {
-            n_omitted: before.map_or(0, StartNode::n_omitted),
-            ..Verdict::Complete.into()
-        })
-    }
-
     fn is_out_of_time(&self) -> bool {
         matches!(self.report.stopped_by, Some(StopReason::Timeout | StopReason::Interrupted))
     }
@@ -188,4 +186,13 @@ impl Seeds<'_> {
 
 fn is_cached(peer: &CrawledPeer) -> bool {
     peer.dialled.is_empty()
+}
+
+/// Returns a complete reading for a node that no longer responds, if its list is still good.
+fn before_stop(peer: &CrawledPeer, before: Option<&StartNode>) -> Option<Reading> {
+    // A cached response was checked when it was saved.
+    is_cached(peer).then(|| Reading {
+        n_omitted: before.map_or(0, StartNode::n_omitted),
+        ..Verdict::Complete.into()
+    })
 }

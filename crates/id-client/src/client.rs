@@ -62,7 +62,7 @@ pub const MAX_ENTRIES: u32 = 1 << 17;
 /// The default request timeout.
 ///
 /// Origin: this equals the protocol's probe timeout. A live peer responds within two round trips.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An RPC client that opens a connection for each call. Cheap to clone.
 ///
@@ -225,7 +225,7 @@ impl Client {
         }
     }
 
-    fn reuse(&self, open: &Session) -> Session {
+    pub(crate) fn reuse(&self, open: &Session) -> Session {
         let mut session = self.over(open);
         session.timeout = self.timeout;
         session

@@ -64,13 +64,16 @@ pub mod local;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
 mod misdial;
+mod names;
 mod quic;
+mod start_node;
 mod target;
 mod transport;
 #[cfg(feature = "test-util")]
 pub mod untrusted;
 mod verdict;
 mod verification;
+mod wait;
 
 #[doc(no_inline)]
 pub use advanced::*;
@@ -90,40 +93,45 @@ pub use target::{
 };
 pub use verdict::Verdict;
 
-/// The details of reports, resumed crawls, custom transports and endpoint settings.
+/// Custom transports, the details of reports, and endpoint settings.
 ///
-/// - [`Past`] caches the responses of an earlier crawl, to resume or refresh it.
-/// - [`Transport`] abstracts the network for a crawl. The `test-util` feature adds an in-memory
-///   implementation in the `memory` module.
+/// [`Transport`] abstracts the network for a crawl. The `test-util` feature adds an in-memory
+/// implementation in the `memory` module.
 pub mod advanced {
     pub use id_proto::AddressPolicy;
 
     pub use crate::{
-        appraisal::Appraisal,
-        client::{MAX_ENTRIES, Pong, Session, ToldKeyring, Whoami},
-        crawl::{
-            Agreement, Alone, Answer, Crawl, DialOutcome, Dialled, FailStage, Graph, Named, Past,
-            RejectReason, StopReason, Summary, Told, Use, View,
-        },
+        client::{MAX_ENTRIES, Pong, Session, Whoami},
+        crawl::{Crawl, RejectReason, StopReason, Summary},
         endpoints::{Endpoints, MAX_DIALLED},
-        hubs::connect_direct_first,
-        misdial::{connect, connect_watched, is_misdialled},
-        quic::{
-            compatible_crypto_provider, crypto_provider, for_questions, limited_transport,
-            transport_config,
-        },
+        quic::{compatible_crypto_provider, crypto_provider, transport_config},
         target::ParseTargetError,
         transport::{PathKind, Reply, Route, Transport},
-        verdict::{SecretSwitch, StartNode},
     };
 }
 
-/// The parts of [`Hubs`] that `id-discovery` drives and simulates. They are not a stable interface.
+/// What the other crates of this project need. It is not a stable interface.
 #[doc(hidden)]
-pub mod hub_internals {
+pub mod internals {
     #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
     pub use crate::hubs::mux::{Effect, Link, Packet, Routes};
-    pub use crate::hubs::{Login, Uplinks, subnet, with_head_start};
+    pub use crate::{
+        appraisal::Appraisal,
+        client::ToldKeyring,
+        crawl::{
+            Agreement, Alone, Answer, DialOutcome, Dialled, FailStage, Graph, Named, Past, Told,
+            Use, View,
+        },
+        hubs::{Login, Uplinks, connect_direct_first, subnet, with_head_start},
+        misdial::{connect, connect_watched, is_misdialled},
+        names::{
+            Directory, MAX_KNOWN, NameError, NameMatch, Purpose, is_called, is_id, taken_name,
+        },
+        quic::{for_questions, limited_transport},
+        start_node::StartNode,
+        target::start::Need,
+        wait::Wait,
+    };
 }
 
 /// Compiles the README's example as a doctest.

@@ -3,10 +3,11 @@
 mod fallback;
 mod location;
 mod peer_list;
-mod table;
+pub(crate) mod start;
 pub(crate) mod watch;
 
 use std::{
+    future::ready,
     str::FromStr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -26,19 +27,21 @@ pub use self::peer_list::PeerList;
 use self::{
     fallback::{Candidates, select_fallbacks},
     location::Location,
-    table::Table,
+    start::Need,
 };
 use crate::{
-    AskError, FailKind, Hubs, PeerStatus, SecretSwitch, StopReason, Verdict,
-    client::{Client, snapshot::Scope},
-    clock::{Instant, timeout},
+    AskError, FailKind, Hubs, Peer, PeerStatus, StopReason, Verdict,
+    client::snapshot::Scope,
+    clock::timeout,
     crawl::{CrawlReport, Crawler, Limits},
     quic::{compatible_crypto_provider, crypto_provider},
+    start_node::StartNode,
+    wait::Wait,
 };
 
-/// How long a listing waits for a table that is still filling. Origin: it exceeds the 15 s for
-/// which a joining node searches for peers.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// The timeout from which a listing's wait for a filling table is derived. Origin: that wait of
+/// 20 s exceeds the 15 s for which a joining node searches for peers.
+const LIST_TIMEOUT: Duration = Duration::from_secs(40);
 
 const STALE_SECRET: &str = "the network refuses this client. Most likely its secret has changed, as after any \
     revocation: get a new ticket from `id-cli ticket --with-secret`. `Target::local` beside a node, and \
@@ -66,7 +69,11 @@ pub struct Target {
     location: Location,
     /// `None` for the network of this machine's node.
     network: Option<Network>,
+    /// A further secret of this machine's node.
+    accepted: Option<Network>,
     hubs: Hubs,
+    /// Whether the endpoint's owner sets the hubs, and wants no fallbacks.
+    is_managed: bool,
     memory: Arc<Mutex<Memory>>,
 }
 
@@ -101,15 +108,16 @@ impl Target {
     fn new(location: Location, network: Option<Network>) -> Self {
         let hubs = Hubs::default();
         network.iter().for_each(|network| hubs.set(network, location.hubs()));
-        Self { location, network, hubs, memory: Arc::default() }
+        Self { location, network, accepted: None, hubs, is_managed: false, memory: Arc::default() }
     }
 
     /// Returns the node on this machine, which is found as `id-cli` finds it: the user's own, or else
     /// the system's service.
     ///
     /// Each call reads the node's data directory again, and so follows its restarts and every change of
-    /// the secret. In a private network, the program must be allowed to read that directory. Calls fail
-    /// with [`FailKind::NoAddress`] while no node runs.
+    /// the secret. Lists and events come through the node's socket, without a dial. In a private
+    /// network, a crawl needs the right to read that directory, and so do the other calls unless the
+    /// node serves HTTP. Calls fail with [`FailKind::NoAddress`] while no node runs.
     #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
     pub fn local() -> Self {
         Self::new(Location::Local(None), None)
@@ -124,7 +132,8 @@ impl Target {
     /// Sets the network: [`Network::open`] for a node with `--topic`, or [`Network::derive`] if it
     /// also has a secret.
     pub fn with_network(self, network: Network) -> Self {
-        Self::new(self.location, Some(network))
+        let Self { accepted, is_managed, .. } = self;
+        Self { accepted, is_managed, ..Self::new(self.location, Some(network)) }
     }
 
     /// Returns the verified announcements of the node and all its present peers.
@@ -134,8 +143,9 @@ impl Target {
     /// Fails like [`Self::list`], and with [`FailKind::Incomplete`] if the list may lack peers, as
     /// that of an isolated or revoked node does. Fails with [`FailKind::Busy`] if an endpoint keeps
     /// calling more than once a second.
-    pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<crate::Peer>, AskError> {
-        let Table { peers, verdict, n_omitted, .. } = self.table(endpoint, Scope::Standing).await?;
+    pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<Peer>, AskError> {
+        let PeerList { peers, verdict, n_omitted, .. } =
+            self.read(endpoint, Scope::Standing).await?;
         crate::verdict::warn_of_omitted(n_omitted);
         match verdict {
             Verdict::Complete => Ok(peers),
@@ -154,7 +164,7 @@ impl Target {
     /// Fails if no node responds, and with [`FailKind::NotMember`] if the nodes are in another network or
     /// have changed their secret.
     pub async fn list(&self, endpoint: &Endpoint) -> Result<PeerList, AskError> {
-        self.table(endpoint, Scope::States).await.map(PeerList::new)
+        self.read(endpoint, Scope::States).await
     }
 
     /// Crawls the network from the node. [`Crawler`] has more options, and reports progress.
@@ -170,106 +180,90 @@ impl Target {
         endpoint: &Endpoint,
         limits: Limits,
     ) -> Result<CrawlReport, AskError> {
-        let (started, mut candidates) = (Instant::now(), self.candidates(endpoint).await?);
-        let (client, mut seeds) = (candidates.client.clone(), candidates.seeds.clone());
-        let first =
-            timeout((limits.timeout / 4).min(JOIN_TIMEOUT), candidates.first_responding()).await;
-        let mut first = match first {
-            Ok(Err(error)) if seeds.is_empty() => return Err(self.add_advice(error, &candidates)),
-            first => first.ok().and_then(Result::ok),
-        };
-        if let Some((addr, node)) = &mut first {
-            node.await_table((limits.timeout / 2).min(JOIN_TIMEOUT)).await;
-            seeds.retain(|it| it.id != addr.id);
-            seeds.insert(0, addr.clone());
-        }
-        let waited = started.elapsed();
-        if let Some(hubs) = &candidates.hubs {
-            hubs.discover(endpoint, &seeds, &limits).await;
-        }
-        let rest = Limits { timeout: limits.timeout.saturating_sub(waited), ..limits.clone() };
-        let crawler = Crawler::builder(endpoint.clone()).network(candidates.network.clone());
-        let mut report = crawler.seeds(seeds.clone()).limits(rest).start().run().await;
-        (report.limits, report.duration) = (limits, report.duration + waited);
-        self.warn_of_preset_conflict(&report, endpoint);
-        match Verdict::of_crawl(&report, &client, &seeds, first.as_ref().map(|it| &it.1)).await {
-            Verdict::Complete => self
-                .store_fallbacks(report.peers.iter().flat_map(|it| &it.announcement), &candidates),
-            Verdict::Doubtful(_) => _ = report.stopped_by.get_or_insert(StopReason::Incomplete),
-            Verdict::Truncated(_) | Verdict::Failed(_) => {
-                report
-                    .failure()
-                    .map_or(Ok(()), |error| Err(self.add_advice(error, &candidates)))?;
-                report.stopped_by.get_or_insert(StopReason::Incomplete);
+        let (mut wait, bind) =
+            (Wait::before_crawl(limits.timeout), |_| ready(Ok(endpoint.clone())));
+        let (mut report, verdict, candidates) = loop {
+            let started = self.start_among::<AskError, _>(Need::Crawl, &mut wait, &bind);
+            let (first, candidates) = timeout(limits.timeout, started).await.map_err(|_| {
+                AskError::new(
+                    FailKind::Timeout,
+                    format!("no node has responded in {:?}", limits.timeout),
+                )
+            })??;
+            if candidates.seeds.is_empty() {
+                first.connection().map_err(|error| self.add_advice(error, &candidates))?;
             }
+            let crawler = Crawler::builder(endpoint.clone()).network(candidates.network.clone());
+            let mut crawler = crawler.seeds(candidates.seeds.clone()).limits(limits.clone());
+            crawler.continue_from(Some(&first), &wait).await;
+            let mut crawl = crawler.start();
+            while crawl.next().await.is_some() {}
+            let (report, appraisal) = crawl.conclude().await;
+            if !wait.retries(&appraisal.verdict, first.saved_secret).await {
+                crate::verdict::warn_of_omitted(appraisal.n_omitted);
+                break (report, appraisal.verdict, candidates);
+            }
+        };
+        self.warn_of_preset_conflict(&report, endpoint);
+        if let Some(error) = report.failure().filter(|_| verdict.standing().is_none()) {
+            return Err(self.add_advice(error, &candidates));
+        }
+        if verdict.is_complete() {
+            self.store_fallbacks(report.peers.iter().flat_map(|it| &it.announcement), &candidates);
+        } else {
+            report.stopped_by.get_or_insert(StopReason::Incomplete);
         }
         Ok(report)
     }
 
-    /// Reads a node's table, and retries while the node is joining or changing its secret.
-    async fn table(&self, endpoint: &Endpoint, scope: Scope) -> Result<Table, AskError> {
-        let (started, mut switch) = (Instant::now(), SecretSwitch::default());
+    /// Reads a node's list, and again while the node is joining or changing its secret.
+    async fn read(&self, endpoint: &Endpoint, scope: Scope) -> Result<PeerList, AskError> {
+        let (mut wait, bind) = (Wait::new(LIST_TIMEOUT), |_| ready(Ok(endpoint.clone())));
         loop {
-            let mut candidates = self.candidates(endpoint).await?;
-            let result = self.best_table(&mut candidates, scope, started).await;
+            let (first, mut candidates) =
+                self.start_among::<AskError, _>(Need::List, &mut wait, &bind).await?;
+            let secret = first.saved_secret;
+            let result = self.best_list(first, &mut candidates, scope, &mut wait).await;
             let verdict = match &result {
-                Ok(table) => table.verdict.clone(),
+                Ok(list) => list.verdict.clone(),
                 Err(error) => Verdict::Failed(error.clone()),
             };
-            let secret = self.network.is_none().then(|| candidates.network.tag());
-            if started.elapsed() >= JOIN_TIMEOUT || !switch.retries(&verdict, secret).await {
+            if !wait.retries(&verdict, secret).await {
                 return result.map_err(|error| self.add_advice(error, &candidates));
             }
         }
     }
 
-    /// Returns the first complete table of a candidate, or else the first partial one.
-    async fn best_table(
+    /// Returns the first complete list of `node` or another candidate, or else the first partial one.
+    async fn best_list(
         &self,
+        mut node: StartNode,
         candidates: &mut Candidates,
         scope: Scope,
-        started: Instant,
-    ) -> Result<Table, AskError> {
+        wait: &mut Wait,
+    ) -> Result<PeerList, AskError> {
+        node.connection()?;
         let mut best = None;
         loop {
-            let result = match candidates.first_responding().await {
-                Ok(node) => {
-                    Table::read(node, scope, JOIN_TIMEOUT.saturating_sub(started.elapsed())).await
+            let result =
+                if scope == Scope::States { node.list().await } else { node.read(scope).await };
+            let kept = match (result, best) {
+                (Ok(list), _) if list.verdict.is_complete() => {
+                    self.store_fallbacks(list.peers.iter().map(Peer::announcement), candidates);
+                    return Ok(list);
                 }
-                Err(error) => return best.unwrap_or(Err(error)),
+                (_, Some(Ok(partial))) => Ok(partial),
+                (result, _) => result,
             };
-            match (result, &best) {
-                (Ok(table), _) if table.verdict.is_complete() => {
-                    self.store_fallbacks(
-                        table.peers.iter().map(|it| it.announcement()),
-                        candidates,
-                    );
-                    return Ok(table);
-                }
-                (result, None | Some(Err(_))) => best = Some(result),
-                _ => {}
+            if !candidates.has_more() {
+                return kept;
             }
+            node = self.next_node(candidates, wait).await;
+            if node.session().is_none() {
+                return kept;
+            }
+            best = Some(kept);
         }
-    }
-
-    /// Locates the nodes to query, and lets the endpoint use their hubs.
-    async fn candidates(&self, endpoint: &Endpoint) -> Result<Candidates, AskError> {
-        let (network, named) = self.location.resolve(endpoint, self.network.as_ref()).await?;
-        let hubs = Hubs::of(endpoint).filter(|_| network.is_private()).map(|of_endpoint| {
-            let kept = &mut self.memory().hubs;
-            let known = [Some(&self.hubs), kept.as_ref()].into_iter().flatten();
-            let known = known.into_iter().find(|it| it.is_same_preset(&of_endpoint)).cloned();
-            known.unwrap_or_else(|| kept.insert(of_endpoint.for_network()).clone())
-        });
-        if let Some(hubs) = &hubs {
-            hubs.set(&network, self.location.hubs().chain(hubs.own()));
-            Hubs::log_in(endpoint);
-        }
-        let of_ticket =
-            self.location.hubs().map(|it| EndpointAddr::new(it.id).with_ip_addr(it.addr));
-        let is_private = network.is_private();
-        let fallbacks = of_ticket.filter(|_| is_private).chain(self.memory().fallbacks.clone());
-        Ok(Candidates::new(Client::new(endpoint.clone()), (network, hubs), named, fallbacks))
     }
 
     /// Stores some of `peers` as fallbacks for later calls. This is limited to private networks,

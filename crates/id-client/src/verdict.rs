@@ -1,25 +1,15 @@
 //! Decides whether a list of peers is complete.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
-use id_proto::{Network, NetworkTag, StatusReport, iroh_base::EndpointAddr};
+use id_proto::{Network, StatusReport, iroh_base::EndpointAddr};
 use serde::{Serialize, Serializer, ser::SerializeStruct};
 
 use crate::{
     AskError, Client, CrawlReport, FailKind, Session, Standing, StandingState,
     appraisal::{Appraisal, Seeds},
-    clock::{self, Instant, sleep},
 };
 
-/// Interval between polls of a node that is joining or changing its secret. Origin: a join takes
-/// only a few round trips, and a node can serve a much higher request rate.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long this machine's node may keep refusing a secret while it switches to another. Origin:
-/// the node waits up to 2 s for its disk during the switch.
-const SECRET_SWITCH_TIMEOUT: Duration = Duration::from_secs(4);
-/// Timeout of each request that precedes a crawl. Origin: it allows for a first connection through
-/// a relay.
-const PRE_CRAWL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of a crawl's start nodes whose standing is requested. Origin: a guess. A single
 /// start node with a complete list suffices.
 pub(crate) const MAX_CHECKED_SEEDS: usize = 8;
@@ -63,15 +53,10 @@ impl Verdict {
     }
 
     /// Returns the verdict on a crawl, which is complete if at least one of its `seeds` had a
-    /// complete list. `first` is the first seed, if it was queried before the crawl. A crawl that
-    /// ended early can still get a complete verdict, so check [`CrawlReport::stopped_by`] too.
-    pub async fn of_crawl(
-        report: &CrawlReport,
-        client: &Client,
-        seeds: &[EndpointAddr],
-        first: Option<&StartNode>,
-    ) -> Self {
-        let seeds = Seeds { report, client, seeds, first, reports: None };
+    /// complete list. A crawl that ended early can still get a complete verdict, so check
+    /// [`CrawlReport::stopped_by`] too.
+    pub async fn of_crawl(report: &CrawlReport, client: &Client, seeds: &[EndpointAddr]) -> Self {
+        let seeds = Seeds { report, client, seeds, first: None, reports: None };
         let Appraisal { verdict, n_omitted, .. } = seeds.appraise().await;
         warn_of_omitted(n_omitted);
         verdict
@@ -169,116 +154,6 @@ impl Serialize for Verdict {
         fields.serialize_field("standing", &self.standing().map(|it| it.state.as_str()))?;
         fields.serialize_field("reason", &(!self.is_complete()).then(|| self.to_string()))?;
         fields.end()
-    }
-}
-
-/// The retry policy for queries that this machine's node may refuse while it changes its secret.
-#[doc(hidden)]
-#[derive(Debug, Default)]
-pub struct SecretSwitch {
-    /// The tag of the last secret that was refused, and the time of its first refusal.
-    refused: Option<(NetworkTag, Instant)>,
-}
-
-impl SecretSwitch {
-    /// Returns whether a retry may yield a complete list, and sleeps briefly if so. `secret` is the
-    /// tag of the secret that the query used. Pass it only if the retry will read the secret from
-    /// the node's data directory again.
-    pub async fn retries(&mut self, verdict: &Verdict, secret: Option<NetworkTag>) -> bool {
-        let may_help = match (verdict, secret) {
-            (Verdict::Failed(error) | Verdict::Truncated(error), Some(secret)) => {
-                self.refused.take_if(|(refused, _)| *refused != secret);
-                let (_, since) = self.refused.get_or_insert((secret, Instant::now()));
-                matches!(error.kind, FailKind::NotMember | FailKind::Refused | FailKind::Lost)
-                    && since.elapsed() < SECRET_SWITCH_TIMEOUT
-            }
-            _ => verdict.is_joining(),
-        };
-        if may_help {
-            sleep(POLL_INTERVAL).await;
-        }
-        may_help
-    }
-}
-
-/// A node whose table is about to be listed, and the last verdict on that table.
-#[derive(Debug, Clone)]
-pub struct StartNode {
-    client: Client,
-    session: Option<Session>,
-    pub(crate) reading: Reading,
-}
-
-impl StartNode {
-    /// Connects to `node`, and requests its standing. An error is stored in the verdict.
-    pub async fn query(client: &Client, node: EndpointAddr) -> Self {
-        let (reading, session) = match client.connect(node).await {
-            Ok(session) => (request_verdict(client, &session).await, Some(session)),
-            Err(error) => (Verdict::Failed(error).into(), None),
-        };
-        Self { client: client.clone(), session, reading }
-    }
-
-    /// Like [`Self::query`], but with a short timeout, so that an unreachable node uses up only a
-    /// small part of a crawl's `timeout`.
-    pub async fn query_briefly(client: &Client, node: EndpointAddr, timeout: Duration) -> Self {
-        Self::query(&client.clone().with_timeout(PRE_CRAWL_TIMEOUT.min(timeout / 4)), node).await
-    }
-
-    /// Waits for at most `time` while the node's table is filling. Cancel safe.
-    pub async fn await_table(&mut self, time: Duration) {
-        let deadline = clock::deadline(time);
-        while let Some(session) = &self.session
-            && self.reading.verdict.is_joining()
-            && Instant::now() < deadline
-        {
-            sleep(POLL_INTERVAL).await;
-            match request_verdict(&self.client, session).await {
-                // Keep waiting after a timeout: a node is at its busiest while it fills its table.
-                Reading { verdict: Verdict::Failed(it), .. } if it.kind == FailKind::Timeout => {}
-                reading => self.reading = reading,
-            }
-        }
-    }
-
-    /// Returns the verdict at the time of the last request.
-    pub fn verdict(&self) -> Verdict {
-        self.reading.verdict.clone()
-    }
-
-    /// Returns the number of members that lack the client's secret, if the verdict is complete.
-    #[doc(hidden)]
-    pub fn n_omitted(&self) -> u64 {
-        self.reading.n_omitted
-    }
-
-    /// Returns the number of peers that the node has reported.
-    #[doc(hidden)]
-    pub fn table_size(&self) -> u64 {
-        self.reading.table_size
-    }
-
-    /// Returns the connection, unless the last request has failed.
-    pub fn session(&self) -> Option<&Session> {
-        self.session.as_ref().filter(|_| !matches!(self.reading.verdict, Verdict::Failed(_)))
-    }
-
-    /// Requests the node's status again, and returns the verdict on a list that was read since the
-    /// previous request. If this request fails, the list is unreliable: the node may have served it
-    /// while it was leaving the network of the client's secret.
-    pub async fn confirm(&self) -> Verdict {
-        self.read_again().await.verdict
-    }
-
-    pub(crate) async fn read_again(&self) -> Reading {
-        let Some(session) = self.session().filter(|_| self.reading.verdict.is_complete()) else {
-            return self.reading.clone();
-        };
-        request_verdict(&self.client, session).await
-    }
-
-    pub(crate) fn client(&self) -> &Client {
-        &self.client
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     thread,
 };
 
-use id_proto::{PeerEntry, PeersPage};
+use id_proto::{PeersPage};
 use tokio::sync::Semaphore;
 
 use crate::entry::{Validator, VerifiedEntry};
@@ -44,20 +44,6 @@ impl UncheckedPage {
             let news = self.news.iter().copied().skip(part).step_by(n).collect();
             Self::new(self.page.clone(), self.validator.clone(), news)
         })
-    }
-
-    /// Like [`Self::check`], without the signatures.
-    pub(crate) fn trust(self) -> CheckedPage {
-        let Self { page, validator, news } = self;
-        let items = page.items().enumerate().filter(|(nth, _)| news.contains(nth));
-        let good = items.filter_map(|(nth, item)| {
-            let PeerEntry { announcement, age, source, verified_age } =
-                validator.admit(item).ok()?;
-            let announcement = announcement.assume_verified();
-            Some((nth, PeerEntry { announcement, age, source, verified_age }))
-        });
-        let good = good.collect();
-        CheckedPage { page, now_unix_secs: validator.now_unix_secs, good }
     }
 
     /// Verifies the selected entries. Blocks for some tens of milliseconds on a full page.

@@ -1,6 +1,6 @@
 //! Fixtures for the tests of several modules.
 
-use id_client::{AddressPolicy, limited_transport};
+use id_client::{AddressPolicy, internals::limited_transport};
 pub(crate) use id_core::testing::{announcement, announcement_with, id, ids};
 use id_core::{Counts, Role};
 use id_proto::{Network, PeerAnnouncement, SignedAnnouncement};

@@ -5,7 +5,7 @@ use std::{
     io::{self, Write},
 };
 
-use id_client::{Agreement, Graph};
+use id_client::internals::{Agreement, Graph};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 use crate::{

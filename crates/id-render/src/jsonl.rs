@@ -9,7 +9,7 @@ use std::{
     io::{self, Write},
 };
 
-use id_client::{Agreement, Graph};
+use id_client::internals::{Agreement, Graph};
 use serde::Serialize;
 
 use crate::{

@@ -11,12 +11,12 @@ use std::{
 };
 
 use id_client::{
-    Agreement, Alone, CrawlReport, Depth, Graph, Limits, Peer, PeerList, PeerStatus, StandingState,
-    StopReason, Told, Verdict,
+    CrawlReport, Depth, Limits, Peer, PeerList, PeerStatus, StandingState, StopReason, Verdict,
     id_proto::{
         Network, PeerEntry, SignedAnnouncement, Source,
         iroh_base::{PublicKey, TransportAddr},
     },
+    internals::{Agreement, Alone, Graph, Told},
 };
 use serde::{Deserialize, Serialize};
 

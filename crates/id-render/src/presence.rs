@@ -8,8 +8,9 @@ use std::{
 };
 
 use id_client::{
-    AddressPolicy, DialOutcome, PathKind, PeerState, PeerStatus,
+    AddressPolicy, PathKind, PeerState, PeerStatus,
     id_proto::iroh_base::{PublicKey, TransportAddr},
+    internals::DialOutcome,
 };
 
 use crate::{Document, Row, model::addr_text, text};

@@ -3,8 +3,9 @@
 use std::{borrow::Cow, collections::BTreeMap, net::IpAddr};
 
 use id_client::{
-    CrawledPeer, Dialled, FailStage, PathKind, Peer, PeerState, PeerStatus, Route, Told,
+    CrawledPeer, PathKind, Peer, PeerState, PeerStatus, Route,
     id_proto::iroh_base::PublicKey,
+    internals::{Dialled, FailStage, Told},
 };
 use serde::{Deserialize, Serialize};
 
@@ -196,8 +197,8 @@ pub(crate) mod state {
 /// outcome.
 mod dialled {
     use id_client::{
-        DialOutcome, Dialled,
         id_proto::{iroh_base::TransportAddr, limits::MAX_LIST_LEN},
+        internals::{DialOutcome, Dialled},
     };
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

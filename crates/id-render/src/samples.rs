@@ -8,13 +8,13 @@ use std::{
 };
 
 use id_client::{
-    Agreement, Alone, AskError, CrawlReport, CrawledPeer, Depth, DialOutcome, Dialled, FailKind,
-    FailStage, Graph, Limits, PathKind, Peer, PeerStatus, RejectReason, Route, StopReason, Told,
-    View,
+    AskError, CrawlReport, CrawledPeer, Depth, FailKind, Limits, PathKind, Peer, PeerStatus,
+    RejectReason, Route, StopReason,
     id_proto::{
         Network, PeerAnnouncement, PeerEntry, PeerState, SignedAnnouncement, Source, StatedPeer,
         iroh_base::{SecretKey, TransportAddr},
     },
+    internals::{Agreement, Alone, DialOutcome, Dialled, FailStage, Graph, Told, View},
 };
 
 use crate::{Document, Handed, Header, Row, Tool};

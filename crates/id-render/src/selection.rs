@@ -1,6 +1,6 @@
 //! Filters a document, in the same way for every format.
 
-use id_client::Graph;
+use id_client::internals::Graph;
 
 use crate::{Document, Row};
 

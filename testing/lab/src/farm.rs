@@ -432,8 +432,9 @@ mod tests {
         let everybody = farm.everybody(&[bound(&server).unwrap()], &[]).unwrap();
         let table = farm.table(0, &everybody, &[]).unwrap();
         let caller = bind(key("caller", 0), (HERE, 0).into(), false).await.unwrap();
-        let crawl =
-            Crawler::builder(caller.clone()).seeds([server.addr()]).with_reports(None).start();
+        let mut crawler = Crawler::builder(caller.clone()).seeds([server.addr()]);
+        crawler.continue_from(None, &id_client::internals::Wait::new(Duration::MAX)).await;
+        let crawl = crawler.start();
         let listener = server.clone();
         let serving = tokio::spawn(async move {
             let connection = listener.accept().await.unwrap().await.unwrap();

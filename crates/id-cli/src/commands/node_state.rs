@@ -6,18 +6,16 @@ use std::{
 };
 
 use id_client::{
-    AskError, Client, Peer, SecretSwitch, Standing, StartNode, Verdict,
-    id_proto::{NetworkTag, PeerState, StatusReport, iroh_base::EndpointAddr},
+    AskError, Client, Peer, Standing, Verdict,
+    id_proto::{PeerState, StatusReport, iroh_base::EndpointAddr},
 };
 use id_render::{Row, sanitize, text};
-use tokio::time::Instant;
 
-use crate::{context::CommandContext, doctor::hub_advice, exit::CliError, relays::Relays, stderr};
+use crate::{context::CommandContext, doctor::hub_advice, exit::CliError, stderr};
 
-/// How long a command waits silently before it prints a note about the wait. Also the timeout of
-/// the queries that only add advice. Origin: after this long, users start to wonder about the
-/// delay.
-const SILENT_WAIT: Duration = Duration::from_secs(2);
+/// Timeout of the queries that only add advice. Origin: after this long, users start to wonder about
+/// the delay.
+const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queries a node for its suspected and gone peers.
 pub(super) async fn absence(client: Client, node: EndpointAddr) -> Result<Vec<Peer>, AskError> {
@@ -43,51 +41,13 @@ pub(super) fn lost_membership(mut status: StatusReport) -> Option<String> {
     Some(format!("the node is {}", sanitize::text(&standing.to_string())))
 }
 
-/// The state of a command that waits for a complete peer list. The wait lasts for at most half of
-/// the command's timeout.
-#[derive(Debug)]
-pub(super) struct TableWait {
-    pub(super) started: Instant,
-    limit: Duration,
-    prints_note: bool,
-    switch: SecretSwitch,
-}
-
-impl TableWait {
-    pub(super) fn new(timeout: Duration, prints_note: bool) -> Self {
-        Self {
-            started: Instant::now(),
-            limit: timeout / 2,
-            prints_note,
-            switch: SecretSwitch::default(),
-        }
+/// Returns the function that tells the user of a long wait for a node, if that is wanted.
+pub(super) fn wait_note(is_wanted: bool) -> Option<fn(&Standing)> {
+    fn note(standing: &Standing) {
+        let cause = sanitize::text(&standing.cause);
+        stderr::note(&format!("the node is joining ({cause}); waiting for it to find its peers"));
     }
-
-    fn time_left(&self) -> Duration {
-        self.limit.saturating_sub(self.started.elapsed())
-    }
-
-    /// Waits while the node's table is filling.
-    pub(super) async fn until_filled(&mut self, node: &mut StartNode) {
-        node.await_table(self.time_left().min(SILENT_WAIT)).await;
-        if let Some(standing) = node.verdict().standing().filter(|it| it.is_joining())
-            && !self.time_left().is_zero()
-            && std::mem::take(&mut self.prints_note)
-        {
-            let cause = sanitize::text(&standing.cause);
-            stderr::note(&format!(
-                "the node is joining ({cause}); waiting for it to find its peers"
-            ));
-        }
-        node.await_table(self.time_left()).await;
-    }
-
-    /// Returns whether to repeat the query after `verdict`, and sleeps briefly if so. For this
-    /// machine's node, `secret` identifies the secret that the query used: the node may have
-    /// refused it during a rotation, and the next query can use the new one.
-    pub(super) async fn retries(&mut self, verdict: &Verdict, secret: Option<NetworkTag>) -> bool {
-        !self.time_left().is_zero() && self.switch.retries(verdict, secret).await
-    }
+    is_wanted.then_some(note)
 }
 
 /// Adds a hint to the error of a dial that got no response. The hint comes from this machine's
@@ -130,10 +90,13 @@ pub(super) async fn hub_warning(ctx: &CommandContext) -> Option<String> {
 /// Queries this machine's node. Returns the client and the node's address too.
 async fn local_status(ctx: &CommandContext) -> Option<(Client, EndpointAddr, StatusReport)> {
     let local = ctx.local();
-    let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
     // A peer that was gone before the last change of the secret is known under the old one.
     let network = local.with_other_secrets(local.network()?.network().ok()?);
-    let client = client.with_network(network).with_timeout(SILENT_WAIT);
+    let client = match local.client(network.clone()).await {
+        Some(client) => client,
+        None => Client::new(ctx.local_endpoint().await.ok()?).with_network(network),
+    };
+    let client = client.with_timeout(ADVICE_TIMEOUT);
     let status = client.connect(local.addr()?).await.ok()?.status().await.ok()?;
     Some((client, local.addr()?, status))
 }

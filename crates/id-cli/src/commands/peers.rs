@@ -1,10 +1,11 @@
 //! `peers`: lists peers by crawling nodes or by listening to gossip.
 //!
-//! [`rpc`] or [`gossip`] collects one [`Outcome`]. The [`Printer`] filters and renders it, and
+//! [`list`], [`rpc`] or [`gossip`] collects one [`Outcome`]. The [`Printer`] filters and renders it, and
 //! [`verdict`] derives the exit code, which therefore depends on no format.
 
 mod gossip;
 mod handover;
+mod list;
 mod probe;
 mod resume;
 mod rpc;
@@ -16,35 +17,31 @@ use std::{io::stdout, num::NonZeroUsize, time::SystemTime};
 
 use anyhow::Result;
 use id_client::{
-    Client, Depth, Past, Standing, StartNode, StopReason, Verdict, id_proto::SignedAnnouncement,
+    AskError, Client, Limits, Network, Standing, StandingState, StopReason, Verdict,
+    id_proto::SignedAnnouncement,
+    internals::{Need, Past, StartNode, Wait},
     iroh::Endpoint,
 };
-use tokio::time::Instant;
+use tokio::time::timeout;
 
 use self::{
     resume::{Frame, Journal},
     silence::Silence,
 };
-use super::node_state::TableWait;
+use super::node_state::wait_note;
 use crate::{
     cli::PeersArgs,
     clock::unix_now,
     context::CommandContext,
     exit::{CliError, Exit},
     interrupt::Interrupt,
-    known::MAX_KNOWN,
-    local_node::LocalNode,
     output::{Detail, Format, Printer, TOOL},
     progress::Progress,
-    relays::Relays,
-    settings::{PeersSettings, shown_node},
+    settings::{MAX_LISTED, OutputSettings, PeersSettings, shown_node},
     source::{Source, Wanted},
     stderr, wrap,
 };
 use id_render::{Document, Header};
-
-/// Maximum number of peers in the plain table, and in the table of a node.
-const MAX_LISTED: NonZeroUsize = NonZeroUsize::new(MAX_KNOWN).expect("not zero");
 
 pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     if args.node.is_none()
@@ -53,18 +50,35 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     {
         return shown::run(&args, &node, ctx).await;
     }
-    let mut settings = resolve(&args, &ctx.local(), ctx)?;
+    let mut settings = match PeersSettings::new(args.clone(), &ctx.local(), ctx.is_verbose) {
+        // Retry once: the node's files can be inconsistent if it changes its secret while they are
+        // being read.
+        Err(error) if Exit::of(&error) == Exit::Usage => {
+            PeersSettings::new(args, &ctx.refresh_local()?, ctx.is_verbose)
+        }
+        settings => settings,
+    }?;
     if settings.output.progress.prints_notes() {
         fallback(&settings).iter().for_each(|text| stderr::note(text));
     }
     let mut interrupt = ctx.interrupts.listen()?;
-    let mut wait =
-        TableWait::new(settings.limits.timeout, settings.output.progress.shows_progress());
+    let note = wait_note(settings.output.progress.shows_progress());
+    let mut wait = Wait::before_crawl(settings.limits.timeout).on_long_wait(note);
     let (mut outcome, printer) = loop {
-        match attempt(&settings, ctx, &mut interrupt, &mut wait).await? {
-            Some(result) => break result,
-            None => settings = resolve(&args, &ctx.refresh_local()?, ctx)?,
+        let first = start(&settings, ctx, &mut interrupt, &mut wait).await?;
+        first.iter().for_each(|node| settings.set_network(node.network()));
+        let (outcome, printer) =
+            search(&settings, first.as_ref(), ctx, &mut interrupt, &wait).await?;
+        // Another attempt may give a complete list, unless a part of this one is printed or saved.
+        if let Some(first) = first
+            && settings.resume.is_none()
+            && settings.output.format != Format::Jsonl
+            && outcome.stopped_by != Some(StopReason::Interrupted)
+            && wait.retries(&outcome.verdict, first.saved_secret).await
+        {
+            continue;
         }
+        break (outcome, printer);
     };
     if let Some(handover) = &settings.handover {
         handover::perform(handover, &settings, ctx, &mut outcome, &mut interrupt).await;
@@ -100,105 +114,93 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     Ok(exit)
 }
 
-/// Resolves the arguments, with the current secret of this machine's node.
-fn resolve(args: &PeersArgs, local: &LocalNode, ctx: &CommandContext) -> Result<PeersSettings> {
-    let mut settings = match PeersSettings::new(args.clone(), local) {
-        // Retry once: the node's files can be inconsistent if it changes its secret while they are
-        // being read.
-        Err(error) if Exit::of(&error) == Exit::Usage => {
-            PeersSettings::new(args.clone(), &ctx.refresh_local()?)
-        }
-        settings => settings,
-    }?;
-    // For the plain table, query only the start node, which already knows which peers are up.
-    // Dialling them would only add a wait for peers behind firewalls.
-    if args.is_plain_table() && !ctx.is_verbose && matches!(settings.source, Source::Rpc(_)) {
-        settings.limits.max_depth = Depth::Hops(0);
-        if !args.limits_peers() {
-            settings.limits.max_peers = MAX_LISTED;
-        }
-        settings.trusts_seed = settings.is_local;
-    }
-    // Relays are of no use for a query of this machine's node alone.
-    let is_only_node = matches!(&settings.source, Source::Rpc(seeds) if seeds.len() == 1);
-    if settings.is_local
-        && is_only_node
-        && settings.limits.max_depth == Depth::Hops(0)
-        && !settings.probe
-    {
-        settings.relay = Relays::NONE;
-    }
-    Ok(settings)
-}
-
-/// Runs one search. Returns `None` if the caller should retry: nothing has been printed yet, and
-/// another attempt may give a complete list.
-async fn attempt(
+/// Returns the start node once its table has filled, unless there is none or the command is interrupted.
+async fn start(
     settings: &PeersSettings,
     ctx: &CommandContext,
     interrupt: &mut Interrupt,
-    wait: &mut TableWait,
-) -> Result<Option<(Outcome, Printer)>> {
-    let endpoint = endpoint(settings, ctx).await?;
-    let client = Client::new(endpoint.clone()).with_network(settings.network.clone());
-    let secret =
-        (settings.is_local && settings.network.is_private()).then(|| settings.network.tag());
-    let mut first = None;
-    if let Source::Rpc(seeds) = &settings.source {
-        if settings.mdns {
-            ctx.locate(&endpoint, &settings.network, seeds);
-        } else {
-            #[cfg(feature = "dht")]
-            ctx.locate_in_dht(&endpoint, &settings.network, seeds);
-        }
-        let ready = async {
-            let timeout = settings.limits.timeout;
-            let mut node = StartNode::query_briefly(&client, seeds.first()?.clone(), timeout).await;
-            wait.until_filled(&mut node).await;
-            Some(node)
-        };
+    wait: &mut Wait,
+) -> Result<Option<StartNode>> {
+    let Some(target) = &settings.target else { return Ok(None) };
+    let need = if settings.is_list { Need::List } else { Need::Crawl };
+    let bind = async |network| endpoint(settings, &network, ctx).await;
+    let node = tokio::select! {
+        biased;
+        () = interrupt.asked() => return Ok(None),
+        node = target.start(need, wait, bind) => node,
+    };
+    node.map(Some).map_err(|error| match error.downcast::<AskError>() {
+        Ok(error) => CliError::no_source(error.message).into(),
+        Err(error) => error,
+    })
+}
+
+/// Lists, crawls or listens once.
+async fn search(
+    settings: &PeersSettings,
+    first: Option<&StartNode>,
+    ctx: &CommandContext,
+    interrupt: &mut Interrupt,
+    wait: &Wait,
+) -> Result<(Outcome, Printer)> {
+    let header = Header::new(TOOL, &settings.network, SystemTime::now());
+    let resumed = resumed(settings, &header)?;
+    let printer = printer(&settings.output, &header, ctx)?;
+    if let Some(node) = first.filter(|_| settings.is_list) {
+        let limits = limits(settings, first);
+        let listed = list::read(node, header.clone(), &limits, &settings.output, wait);
+        // After a failure, the crawl reports the cause.
         tokio::select! {
             biased;
             () = interrupt.asked() => {}
-            node = ready => first = node,
+            listed = listed => if let Ok(outcome) = listed {
+                return Ok((outcome, printer));
+            }
         }
     }
-    if let Some(node) = &first
-        && wait.retries(&node.verdict(), secret).await
-    {
-        return Ok(None);
-    }
-    let header = Header::new(TOOL, &settings.network, SystemTime::now());
-    let resumed = resumed(settings, &header)?;
-    let detail = if ctx.is_verbose { Detail::All } else { Detail::Usual };
+    let endpoint = endpoint(settings, &settings.network, ctx).await?;
     let mut search = Search {
-        printer: Printer::start(
-            stdout(),
-            settings.output.format,
-            settings.output.only.clone(),
-            detail,
-            &header,
-        )?
-        .with_max_width(wrap::stdout_width()),
+        client: Client::new(endpoint.clone()).with_network(settings.network.clone()),
         progress: Progress::start(settings.output.progress),
-        started: wait.started,
+        printer,
+        wait,
         endpoint,
-        client,
         settings,
         interrupt,
         resumed,
         silence: None,
     };
     let outcome = match &settings.source {
-        Source::Rpc(seeds) => search.crawl(header, seeds, first.as_ref()).await?,
+        Source::Rpc(seeds) => search.crawl(header, seeds, first).await?,
         Source::Gossip(bootstrap) => search.listen(header, bootstrap).await?,
     };
-    let is_repeatable = first.is_some()
-        && settings.output.format != Format::Jsonl
-        && settings.resume.is_none()
-        && outcome.stopped_by != Some(StopReason::Interrupted);
-    let repeats = is_repeatable && wait.retries(&outcome.verdict, secret).await;
-    Ok((!repeats).then_some((outcome, search.printer)))
+    Ok((outcome, search.printer))
+}
+
+fn printer(output: &OutputSettings, header: &Header, ctx: &CommandContext) -> Result<Printer> {
+    let detail = if ctx.is_verbose { Detail::All } else { Detail::Usual };
+    let printer = Printer::start(stdout(), output.format, output.only.clone(), detail, header)?;
+    Ok(printer.with_max_width(wrap::stdout_width()))
+}
+
+/// Returns the limits of a search. The default limit on peers leaves room for the table of this
+/// machine's node, and for as many that its peers may add.
+fn limits(settings: &PeersSettings, first: Option<&StartNode>) -> Limits {
+    let limits = settings.limits.clone();
+    let n_own = first.filter(|_| settings.fits_own_table).map_or(0, StartNode::table_size);
+    let room = NonZeroUsize::new(usize::try_from(n_own).unwrap_or(usize::MAX).saturating_mul(2));
+    let max_peers = room.map_or(limits.max_peers, |it| it.min(MAX_LISTED).max(limits.max_peers));
+    Limits { max_peers, ..limits }
+}
+
+/// Returns the standing of a node that lists only itself, if its owner can remove the cause.
+async fn lone_standing(node: &StartNode, outcome: &Outcome, wait: &Wait) -> Option<Standing> {
+    if !outcome.verdict.is_complete() || outcome.document.peers.len() != 1 {
+        return None;
+    }
+    let mut status = timeout(wait.time_left(), node.session()?.status()).await.ok()?.ok()?;
+    let standing = Standing::take_from(&mut status.channels)?;
+    Some(standing).filter(|it| it.state == StandingState::Alone && it.advice.is_some())
 }
 
 /// Warns if none of the queried nodes had the large tags of some peers, because tag filters may
@@ -214,12 +216,21 @@ fn warn_of_incomplete_tags(Outcome { document, .. }: &Outcome) {
 
 /// Returns the endpoint for the search. A gossip listener accepts connections, so it needs an
 /// endpoint that no other command shares.
-async fn endpoint(settings: &PeersSettings, ctx: &CommandContext) -> Result<Endpoint> {
-    let (relay, key) = (settings.relay.clone(), settings.key.clone());
-    match settings.source {
-        Source::Rpc(_) => ctx.endpoint(relay, key).await,
-        Source::Gossip(_) => ctx.own_endpoint(relay, key).await,
+async fn endpoint(
+    settings: &PeersSettings,
+    network: &Network,
+    ctx: &CommandContext,
+) -> Result<Endpoint> {
+    let (relay, key) = (settings.relay.in_network(network), settings.key.clone());
+    let Source::Rpc(seeds) = &settings.source else { return ctx.own_endpoint(relay, key).await };
+    let endpoint = ctx.endpoint(relay, key).await?;
+    if settings.mdns {
+        ctx.locate(&endpoint, network, seeds);
+    } else {
+        #[cfg(feature = "dht")]
+        ctx.locate_in_dht(&endpoint, network, seeds);
     }
+    Ok(endpoint)
 }
 
 /// Opens the `--resume` journal, if requested.
@@ -262,8 +273,8 @@ struct Search<'a> {
     settings: &'a PeersSettings,
     endpoint: Endpoint,
     client: Client,
-    /// The start of the command, from which its timeout counts.
-    started: Instant,
+    /// The command's timeout.
+    wait: &'a Wait,
     interrupt: &'a mut Interrupt,
     progress: Progress,
     printer: Printer,
@@ -289,4 +300,19 @@ struct Outcome {
     lone: Option<Standing>,
     /// The ids of the peers that have taken an expected name from a revoked or renamed machine.
     namesakes: Vec<String>,
+}
+
+impl Outcome {
+    fn new(document: Document, stopped_by: Option<StopReason>, verdict: Verdict) -> Self {
+        Self {
+            document,
+            stopped_by,
+            verdict,
+            found: Vec::new(),
+            not_handed: None,
+            silence: None,
+            lone: None,
+            namesakes: Vec::new(),
+        }
+    }
 }

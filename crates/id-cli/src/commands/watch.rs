@@ -20,8 +20,10 @@ use std::{
 
 use anyhow::Result;
 use id_client::{
-    AskError, Client, CrawlReport, Crawler, Depth, FailKind, Peer, StartNode, StopReason, Verdict,
-    WatchEvent, id_proto::Network, iroh::Endpoint,
+    AskError, Client, CrawlReport, Crawler, Depth, FailKind, Peer, StopReason, Verdict, WatchEvent,
+    id_proto::Network,
+    internals::{StartNode, Wait},
+    iroh::Endpoint,
 };
 use tokio::time::{Instant, sleep};
 
@@ -30,7 +32,7 @@ use self::{
     schedule::MAX_NAMED,
 };
 use super::{
-    node_state::{TableWait, absence, incomplete},
+    node_state::{absence, incomplete, wait_note},
     not_reached,
 };
 use crate::{
@@ -64,7 +66,7 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
     let header = Header::new(TOOL, &settings.network, SystemTime::now());
     let seeds = settings.seeds.iter().map(|seed| seed.id);
     let watch = Watch {
-        events: settings.target(&settings.network)?.watch(&endpoint),
+        events: settings.target(&settings.network).watch(&endpoint),
         events_through: (settings.network.clone(), endpoint.clone()),
         is_disconnected: false,
         printer: Printer::start(settings.json, &header)?,
@@ -111,10 +113,9 @@ impl Watch<'_> {
         for number in 1.. {
             self.reload_secrets();
             self.follow_hubs().await?;
-            self.redirect_events()?;
+            self.redirect_events();
             let Some(report) = self.crawl().await? else { return Ok(Exit::Interrupted) };
-            let verdict =
-                Verdict::of_crawl(&report, &self.client(), &self.settings.seeds, None).await;
+            let verdict = Verdict::of_crawl(&report, &self.client(), &self.settings.seeds).await;
             if let (1, Verdict::Failed(error)) = (number, &verdict) {
                 let id = report.peers.first().map(|it| it.node_id.to_string());
                 let id = id.ok_or_else(|| CliError::usage("the ticket names no peer"))?;
@@ -136,7 +137,9 @@ impl Watch<'_> {
         let (client, settings) = (self.client(), self.settings);
         let joined = async {
             let mut seed = StartNode::query(&client, settings.seeds.first()?.clone()).await;
-            TableWait::new(settings.limits.timeout, !settings.json).until_filled(&mut seed).await;
+            let mut wait =
+                Wait::new(settings.limits.timeout).on_long_wait(wait_note(!settings.json));
+            wait.until_filled(&mut seed).await;
             Some(())
         };
         tokio::select! {
@@ -215,14 +218,13 @@ impl Watch<'_> {
     }
 
     /// Lets the events follow a new secret, and the endpoint that it needs.
-    fn redirect_events(&mut self) -> Result<()> {
+    fn redirect_events(&mut self) {
         let (network, endpoint) = &self.events_through;
         let is_outdated = network.tags() != self.network.tags();
         if endpoint.is_closed() || is_outdated && !self.settings.follows_local_node() {
-            self.events.switch_to(&self.settings.target(&self.network)?, &self.endpoint);
+            self.events.switch_to(&self.settings.target(&self.network), &self.endpoint);
             self.events_through = (self.network.clone(), self.endpoint.clone());
         }
-        Ok(())
     }
 
     fn client(&self) -> Client {

@@ -3,10 +3,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use id_client::{
-    Graph, Limits, PeerStatus,
+    Limits, PeerStatus,
     id_proto::{
         Extensions, PeerEntry, PeerState, SignedAnnouncement, Source, Tags, iroh_base::SecretKey,
     },
+    internals::Graph,
 };
 use id_render::model::SourceKind;
 use proptest::{

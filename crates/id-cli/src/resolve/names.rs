@@ -1,21 +1,16 @@
 //! Peers that are given by name, by id prefix or by bare id.
 
-use std::{future::ready, time::Duration};
+use std::time::Duration;
 
-use futures::{StreamExt, TryStreamExt};
-use id_client::{
-    Client, FailKind, MAX_ENTRIES,
-    id_proto::{Network, PeerRef, PeerState},
-};
+use id_client::id_proto::PeerRef;
 use id_discovery::daemon::InviteState;
 
 use crate::{
     clock::unix_now,
     context::CommandContext,
     exit::CliError,
-    known::{Known, Purpose, is_called},
+    known::{Known, Purpose, is_called, with_hint},
     local_node::LocalNode,
-    relays::Relays,
 };
 
 /// Timeout of the query to the local node.
@@ -46,11 +41,15 @@ impl<'a> Names<'a> {
         }
         if self.local.is_none() {
             self.local = Some(ask(self.ctx).await);
-            self.ctx.tidy().await;
         }
         let Some(Some(known)) = &self.local else { return Ok(None) };
-        let at_ip = || known.find_at(name.parse().ok().filter(|_| purpose == Purpose::Diagnose)?);
-        let found = at_ip().or_else(|| known.find(name, purpose));
+        if purpose == Purpose::Diagnose
+            && let Ok(ip) = name.parse()
+            && let Some(peer) = known.0.find_at(ip).map_err(with_hint)?
+        {
+            return Ok(Some(peer));
+        }
+        let found = known.find(name, purpose);
         if found.is_none() && purpose == Purpose::Authorize && self.is_invited(name) {
             let error = CliError::usage(format!("`{name}` is invited, but has not joined yet"));
             let hint = format!("withdraw its invitation with `id-cli revoke --invitation {name}`");
@@ -89,25 +88,9 @@ impl<'a> Names<'a> {
 /// Queries this machine's node for the nodes that it knows.
 async fn ask(ctx: &CommandContext) -> Option<Known> {
     let local = ctx.local();
-    let node = local.addr()?;
-    let network = local.network().and_then(|names| names.network().ok());
-    let network = local.with_other_secrets(network.unwrap_or_else(Network::public));
-    let client = Client::new(ctx.own_endpoint(Relays::NONE, local.key()).await.ok()?);
-    let client = client.with_network(network.clone()).with_timeout(TIMEOUT);
-    let session = client.connect(node.clone()).await.ok()?;
-    let live = client.list_peers_over(&session, MAX_ENTRIES).map_ok(|entry| entry.announcement);
-    // If the node responds `Busy` because its table is still filling, use the entries received so
-    // far.
-    let live = live.take_while(|it| ready(!matches!(it, Err(it) if it.kind == FailKind::Busy)));
-    let (live, states, paths) =
-        tokio::join!(live.try_collect(), session.states(), session.peer_paths());
-    // Skip revoked peers. They have released their names, which are resolved through the roster
-    // instead.
-    let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
-    let gone = states.unwrap_or_default().into_iter().filter(|it| is_gone(it.state));
-    let gone = gone.map(|it| it.entry.announcement).collect();
-    let mut known = Known::of_node(&network, &node, live.ok()?, gone);
-    known.add_paths(&paths.unwrap_or_default());
-    known.add_listed(&network, local.roster().as_ref(), &local.keyring_ids());
+    local.network()?;
+    let directory = local.target().directory(TIMEOUT, |_| ctx.local_endpoint()).await;
+    let mut known = Known(directory.ok()?);
+    known.add_listed(local.roster().as_ref(), &local.keyring_ids());
     Some(known)
 }

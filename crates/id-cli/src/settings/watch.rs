@@ -10,7 +10,7 @@ use anyhow::Result;
 use id_client::{
     Limits, Target,
     id_proto::{
-        Network, PeerRef, Ticket,
+        Network, PeerRef,
         iroh_base::{EndpointAddr, SecretKey},
     },
 };
@@ -72,33 +72,22 @@ impl WatchSettings {
             every: args.every,
             times: args.times,
             json: args.json,
-            local: is_local.then(|| Self::local_target(&args.network)),
+            local: is_local.then(|| local.target()),
         })
     }
 
     /// Returns the first seed as a target in `network`.
-    pub(crate) fn target(&self, network: &Network) -> Result<Target> {
-        let target = match &self.local {
-            Some(local) if self.follows_local_node() => return Ok(local.clone()),
-            Some(local) => local.clone(),
-            None => {
-                let peers = self.seeds.iter().take(1).cloned().collect();
-                Ticket { network_tag: network.tag(), peers, invitation: None }
-                    .to_string()
-                    .parse()?
-            }
-        };
-        Ok(target.with_network(network.clone()))
+    pub(crate) fn target(&self, network: &Network) -> Target {
+        match &self.local {
+            Some(local) if self.follows_local_node() => local.clone(),
+            Some(local) => local.clone().with_network(network.clone()),
+            None => Target::of_node(self.seeds[0].clone(), network.clone()),
+        }
     }
 
     /// Returns whether the target reads each new secret by itself.
     pub(crate) fn follows_local_node(&self) -> bool {
         self.is_local && matches!(self.secrets, Some(SecretSource::LocalNode(_)))
-    }
-
-    /// Returns this machine's node.
-    pub(crate) fn local_target(args: &NetworkArgs) -> Target {
-        args.data_dir.as_ref().map_or_else(Target::local, Target::in_data_dir)
     }
 }
 

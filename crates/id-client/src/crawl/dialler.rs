@@ -20,13 +20,18 @@ pub(super) enum Dialler {
 }
 
 impl Dialler {
+    /// Returns the endpoint, or the first of several.
+    pub(super) fn endpoint(&self) -> Option<&Endpoint> {
+        match self {
+            Self::Endpoint(endpoint) => Some(endpoint),
+            Self::Endpoints(endpoints) => Some(endpoints.first()),
+            Self::Transport(_) => None,
+        }
+    }
+
     /// Returns the default address policy.
     pub(super) fn policy(&self, network: &Network, seeds: &[EndpointAddr]) -> AddressPolicy {
-        let endpoint = match self {
-            Self::Endpoint(endpoint) => endpoint,
-            Self::Endpoints(endpoints) => endpoints.first(),
-            Self::Transport(_) => return AddressPolicy::anything(),
-        };
+        let Some(endpoint) = self.endpoint() else { return AddressPolicy::anything() };
         let policy = AddressPolicy::of_crawl(network, &endpoint.addr(), seeds);
         crate::Hubs::of(endpoint).iter().fold(policy, |policy, hubs| policy.through(&hubs.list()))
     }

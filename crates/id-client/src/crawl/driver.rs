@@ -19,6 +19,7 @@ use iroh::EndpointAddr;
 pub use self::builder::Crawler;
 use crate::{
     AskError,
+    appraisal::Call,
     client::{
         Session,
         snapshot::{Report, Scope, TablePart, TableRequest},
@@ -42,7 +43,9 @@ use crate::{
 pub struct Crawl {
     state: CrawlState,
     past: Past,
-    trusted: Option<PublicKey>,
+    /// The call that this crawl continues, and the time that it had taken before.
+    call: Option<Call>,
+    waited: Duration,
     /// The start nodes that are asked for a report on their table, and their reports.
     reports: BTreeMap<PublicKey, Option<Report>>,
     /// An open connection to a start node, until its first request.
@@ -114,10 +117,11 @@ impl Crawl {
         self.state.take_answer(peer)
     }
 
-    /// Takes the reports that [`Crawler::with_reports`] has requested.
-    pub(crate) fn take_reports(&mut self) -> BTreeMap<PublicKey, Report> {
+    /// Takes the call and the reports of [`Crawler::continue_from`].
+    pub(crate) fn take_call(&mut self) -> Option<(Call, BTreeMap<PublicKey, Report>)> {
         let reports = std::mem::take(&mut self.reports).into_iter();
-        reports.filter_map(|(peer, report)| Some((peer, report?))).collect()
+        let reports = reports.filter_map(|(peer, report)| Some((peer, report?)));
+        Some((self.call.take()?, reports.collect()))
     }
 
     /// Runs the crawl to its end, and returns the report.
@@ -130,7 +134,7 @@ impl Crawl {
     pub async fn finish(mut self) -> CrawlReport {
         self.check_deadline();
         let took = self.took.unwrap_or_else(|| self.started.elapsed());
-        self.state.finish(took)
+        self.state.finish(self.waited + took)
     }
 
     /// Ends the crawl if it has timed out or has no peers left to query.
@@ -326,9 +330,6 @@ impl Crawl {
             return self.continue_request(request);
         }
         let page = self.state.look_at(page, now);
-        if self.trusted == Some(request.peer) {
-            return self.take_checked(request, page.trust());
-        }
         if page.n_news() <= MAX_INLINE_ENTRIES {
             return self.take_checked(request, page.check());
         }

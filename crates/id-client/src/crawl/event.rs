@@ -45,7 +45,7 @@ pub enum CrawlEvent {
         /// The peer.
         peer: PublicKey,
     },
-    /// A request failed, and the peer's cached response replaces it ([`crate::Use::IfItFails`]).
+    /// A request failed, and the peer's cached response replaces it ([`crate::internals::Use::IfItFails`]).
     /// [`CrawlEvent::Recalled`] follows.
     Missed {
         /// The peer.

@@ -90,7 +90,7 @@ impl HeadStarts {
     }
 }
 
-/// Connects like [`connect`](crate::connect), but leaves the hubs out if a direct path is likely.
+/// Connects like [`connect`](crate::internals::connect), but leaves the hubs out if a direct path is likely.
 ///
 /// The connection then has no path to fall back on. That suits a caller that dials again after a
 /// failure, and that can wait a second longer for a peer behind NAT. The guess is based on the IP

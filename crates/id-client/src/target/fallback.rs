@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures::{StreamExt, stream::FuturesUnordered};
 use id_proto::{Network, SignedAnnouncement, hub, iroh_base::EndpointAddr};
 
-use crate::{AddressPolicy, AskError, Client, FailKind, Hubs, StartNode, Verdict, clock::sleep};
+use crate::{
+    AddressPolicy, AskError, Client, FailKind, Hubs, Verdict, clock::sleep, start_node::StartNode,
+};
 
 /// Delay of the second dial. Origin: it covers a handshake through a relay, so that the first node
 /// usually responds first.
@@ -23,7 +25,7 @@ pub(super) struct Candidates {
     pub(super) network: Network,
     /// The network's hubs, if the endpoint can use them.
     pub(super) hubs: Option<Hubs>,
-    /// The nodes that the target names.
+    /// The nodes that the target names, after the node that has responded last.
     pub(super) seeds: Vec<EndpointAddr>,
     /// The seeds that have not responded yet.
     named: Vec<EndpointAddr>,
@@ -37,11 +39,11 @@ impl Candidates {
         client: Client,
         (network, hubs): (Network, Option<Hubs>),
         named: Result<Vec<EndpointAddr>, AskError>,
-        others: impl Iterator<Item = EndpointAddr>,
+        others: Vec<EndpointAddr>,
     ) -> Self {
         let (failure, named) = (named.as_ref().err().cloned(), named.unwrap_or_default());
         let mut fallbacks: Vec<EndpointAddr> = Vec::new();
-        for addr in others.filter(|_| !failure.as_ref().is_some_and(is_refusal)) {
+        for addr in others.into_iter().filter(|_| !failure.as_ref().is_some_and(is_refusal)) {
             if named.iter().chain(&fallbacks).all(|it| it.id != addr.id) {
                 fallbacks.push(addr);
             }
@@ -49,6 +51,11 @@ impl Candidates {
         fallbacks.truncate(MAX_FALLBACKS);
         let (client, seeds) = (client.with_network(network.clone()), named.clone());
         Self { client, network, hubs, seeds, named, fallbacks, failure }
+    }
+
+    /// Returns whether a node has yet to be tried.
+    pub(super) fn has_more(&self) -> bool {
+        !self.named.is_empty() || !self.fallbacks.is_empty()
     }
 
     pub(super) fn is_refused_by_hubs(&self) -> bool {
@@ -62,10 +69,26 @@ impl Candidates {
     /// Once a node or a hub has refused the client, fallbacks are no longer accepted. The client's
     /// secret may be outdated, and a revoked machine, which keeps the old secret, would still
     /// respond.
-    pub(super) async fn first_responding(&mut self) -> Result<(EndpointAddr, StartNode), AskError> {
+    ///
+    /// The named nodes get `timeout` for each request.
+    pub(super) async fn first_responding(&mut self, timeout: Duration) -> StartNode {
+        let mut node = match self.race(timeout).await {
+            Ok((addr, node)) => {
+                self.seeds.retain(|it| it.id != addr.id);
+                self.seeds.insert(0, addr);
+                node
+            }
+            Err(error) => StartNode::failed(&self.client, error),
+        };
+        node.hubs.clone_from(&self.hubs);
+        node
+    }
+
+    async fn race(&mut self, timeout: Duration) -> Result<(EndpointAddr, StartNode), AskError> {
         let (n_named, mut queries) = (self.named.len(), FuturesUnordered::new());
         for (rank, addr) in self.named.iter().chain(&self.fallbacks).cloned().enumerate() {
             let client = self.client.clone();
+            let client = if rank < n_named { client.with_timeout(timeout) } else { client };
             queries.push(async move {
                 if rank > 0 {
                     sleep(HEAD_START + STAGGER * (rank as u32 - 1)).await;

@@ -7,10 +7,17 @@ use id_proto::{
 };
 use iroh::Endpoint;
 
-use crate::{AskError, FailKind};
+use super::start::Need;
+use crate::{AskError, Client, FailKind};
 
-/// The network to use for a call, and either the target's nodes or the error from resolving them.
-type Resolved = (Network, Result<Vec<EndpointAddr>, AskError>);
+/// How a call reaches its nodes.
+pub(super) struct Found {
+    pub(super) network: Network,
+    /// The nodes, unless a host has yet to be looked up.
+    pub(super) nodes: Vec<EndpointAddr>,
+    /// A client that needs no endpoint, because it has the socket of this machine's node.
+    pub(super) client: Option<Client>,
+}
 
 #[derive(Debug, Clone)]
 pub(super) enum Location {
@@ -102,41 +109,52 @@ impl Location {
         Ok(())
     }
 
-    /// Resolves the location to a network and its nodes. `network` is `None` only for this
-    /// machine's node, whose network is then read from its files.
+    /// Finds the network and the nodes. `network` is `None` only for this machine's node, whose
+    /// network is then read from its files. `accepted` is a further secret of that node.
     #[cfg_attr(all(target_family = "wasm", target_os = "unknown"), expect(unused_variables))]
-    pub(super) async fn resolve(
+    pub(super) async fn find(
         &self,
-        endpoint: &Endpoint,
-        network: Option<&Network>,
-    ) -> Result<Resolved, AskError> {
+        (network, accepted): (Option<&Network>, Option<&Network>),
+        need: Need,
+    ) -> Result<Found, AskError> {
         let given = network.cloned().unwrap_or_else(Network::public);
         self.check(&given)?;
         let nodes = match self {
-            Self::Peer(peer) => Ok(peer.addrs().to_vec()),
+            Self::Peer(peer) => peer.addrs().to_vec(),
             #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
-            Self::Host(seed) => native::host(endpoint, &given, seed).await.map(|it| vec![it]),
+            Self::Host(_) => Vec::new(),
             #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
             Self::Local(dir) => {
-                let (dir, network) = (dir.clone(), network.cloned());
-                let found =
-                    tokio::task::spawn_blocking(move || native::local(dir.as_deref(), network));
-                let (network, node) =
-                    found.await.map_err(|error| AskError::new(FailKind::Internal, error))??;
-                return Ok((network, Ok(vec![node])));
+                return native::local(dir.clone(), network.cloned(), accepted, need).await;
             }
         };
-        Ok((given, nodes))
+        Ok(Found { network: given, nodes, client: None })
+    }
+
+    /// Returns `nodes`, or the node at the location's host.
+    #[cfg_attr(all(target_family = "wasm", target_os = "unknown"), expect(unused_variables))]
+    pub(super) async fn look_up(
+        &self,
+        endpoint: &Endpoint,
+        network: &Network,
+        nodes: Vec<EndpointAddr>,
+    ) -> Result<Vec<EndpointAddr>, AskError> {
+        match self {
+            #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+            Self::Host(seed) => Ok(vec![native::host(endpoint, network, seed).await?]),
+            _ => Ok(nodes),
+        }
     }
 }
 
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
 mod native {
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
 
     use id_proto::Seed;
+    use tokio::task::spawn_blocking;
 
-    use super::{AskError, Endpoint, EndpointAddr, FailKind, Network};
+    use super::{AskError, Endpoint, EndpointAddr, FailKind, Found, Need, Network};
     use crate::{
         Client,
         hosts::{ProbeError, resolve_seed},
@@ -157,32 +175,68 @@ mod native {
         node.map_err(|error| AskError::new(error.kind, format!("{}: {}", seed.host, error.message)))
     }
 
-    /// Returns the network and the address of this machine's node. Blocks.
-    pub(super) fn local(
+    /// Finds this machine's node, and the socket that serves this user's `need`.
+    pub(super) async fn local(
+        dir: Option<PathBuf>,
+        network: Option<Network>,
+        accepted: Option<&Network>,
+        need: Need,
+    ) -> Result<Found, AskError> {
+        let read = spawn_blocking(move || read_files(dir.as_deref(), network)).await;
+        let (node, network) = read.map_err(|error| AskError::new(FailKind::Internal, error))??;
+        let nodes = node.addr().into_iter().collect();
+        let has_guests = node.runtime.as_ref().is_some_and(|it| it.http.is_some());
+        let mut network = match network {
+            Ok(network) => network,
+            Err(error) if need == Need::Crawl || !has_guests => return Err(error),
+            Err(_) => {
+                let client = node.guest_client().await?;
+                return Ok(Found {
+                    network: client.network().clone(),
+                    nodes,
+                    client: Some(client),
+                });
+            }
+        };
+        if let Some(accepted) = accepted.filter(|it| !network.tags().contains(&it.tag())) {
+            network = network.accepting(accepted.clone());
+        }
+        let mut client = match need {
+            Need::Crawl => None,
+            Need::List | Need::Events => node.client(network.clone()).await,
+        };
+        // An allow list may refuse a dial by another user, to whom HTTP shows the same events.
+        if client.is_none() && need == Need::Events && !network.is_private() {
+            client = node.guest_client().await.ok();
+        }
+        Ok(Found { network, nodes, client })
+    }
+
+    /// Returns the running node, and its network if this user may read that. Blocks.
+    fn read_files(
         dir: Option<&Path>,
         network: Option<Network>,
-    ) -> Result<(Network, EndpointAddr), AskError> {
+    ) -> Result<(LocalNode, Result<Network, AskError>), AskError> {
         let node =
             LocalNode::find(dir).map_err(|error| AskError::new(FailKind::NoAddress, error))?;
-        let (Some(dir), Some(runtime)) = (&node.data_dir, &node.runtime) else {
+        let (Some(dir), true) = (&node.data_dir, node.runs()) else {
             let place = node.data_dir.iter().map(|it| format!(" (looked into {})", it.display()));
             let why = format!("no node runs on this machine{}", place.collect::<String>());
             return Err(AskError::new(FailKind::NoAddress, why));
         };
-        let network = match network.or_else(|| node.open_network()) {
-            Some(network) => network,
-            None => {
-                let saved = last_network(dir).map_err(|error| error.to_string());
-                let saved = saved.and_then(|it| it.ok_or_else(|| "it has saved none".to_owned()));
-                saved.and_then(|it| it.network().map_err(|it| it.to_string())).map_err(|why| {
-                    let why = format!(
-                        "cannot read the secret of this machine's node ({why}): run this program as \
-                         the node's user, or give it a ticket"
-                    );
-                    AskError::new(FailKind::NotMember, why)
-                })?
-            }
+        let saved = || {
+            let saved = last_network(dir).map_err(|error| error.to_string());
+            let saved = saved.and_then(|it| it.ok_or_else(|| "it has saved none".to_owned()));
+            saved.and_then(|it| it.network().map_err(|it| it.to_string())).map_err(|why| {
+                let why = format!(
+                    "cannot read the secret of this machine's node ({why}): run this program as \
+                     the node's user, or give it a ticket"
+                );
+                AskError::new(FailKind::NotMember, why)
+            })
         };
-        Ok((node.with_saved_secrets(network), runtime.endpoint_addr()))
+        let network = network.or_else(|| node.open_network()).map_or_else(saved, Ok);
+        let network = network.map(|it| node.with_saved_secrets(it));
+        Ok((node, network))
     }
 }

@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
-use id_proto::{Peer, PeerState};
+use id_proto::{Peer, PeerState, SignedAnnouncement, StatedPeer};
 use serde::Serialize;
 
-use super::table::Table;
 use crate::{Verdict, clock::unix_time};
 
 /// The result of [`Target::list`](crate::Target::list).
@@ -24,10 +23,14 @@ pub struct PeerList {
 }
 
 impl PeerList {
-    /// Combines a node's table with its peer states. They can disagree if the node's release
-    /// sends them separately. The table then decides which peers are present, because `verdict`
-    /// applies to it.
-    pub(super) fn new(Table { peers: table, states, verdict, n_omitted }: Table) -> Self {
+    /// Combines a node's table with its peer states. The table decides which peers are present,
+    /// because `verdict` applies to it.
+    pub(crate) fn new(
+        table: Vec<Peer>,
+        states: Vec<StatedPeer<SignedAnnouncement>>,
+        verdict: Verdict,
+        n_omitted: u64,
+    ) -> Self {
         let mut states: BTreeMap<_, _> =
             states.into_iter().map(|it| (it.entry.announcement.node_id, it)).collect();
         let present = table.into_iter().map(|peer| match states.remove(&peer.id) {

@@ -6,20 +6,21 @@
 mod tests;
 mod tracker;
 
-use std::{fmt, time::Duration};
+use std::{fmt, future::ready, time::Duration};
 
 use futures::{
     StreamExt,
+    future::BoxFuture,
     stream::{self, BoxStream},
 };
-use id_proto::{Peer, PeerEvent, iroh_base::PublicKey};
+use id_proto::{Network, Peer, PeerEvent, iroh_base::PublicKey};
 use iroh::Endpoint;
 
 use self::tracker::Tracker;
-use super::{PeerList, Target};
+use super::{PeerList, Target, start::Need};
 use crate::{
     AskError, Client, FailKind, Session, Verdict,
-    client::watch::Update,
+    client::{DEFAULT_TIMEOUT, watch::Update},
     clock::{Instant, sleep, timeout},
 };
 
@@ -71,16 +72,29 @@ impl Target {
     /// Unlike [`Self::list`], this does not wait for a node that is joining: the verdict says so,
     /// and its peers arrive as events. Nothing happens before the first [`Watch::next`].
     pub fn watch(&self, endpoint: &Endpoint) -> Watch {
-        Watch { updates: Follower::start(self, endpoint), tracker: Tracker::default() }
+        self.watch_through(through(endpoint))
+    }
+
+    /// Like [`Self::watch`], but calls `bind` for each connection that needs an endpoint.
+    #[doc(hidden)]
+    pub fn watch_through(&self, bind: Bind) -> Watch {
+        Watch { updates: Follower::start(self, bind), tracker: Tracker::default() }
     }
 
     /// Connects to the node to watch.
-    async fn session(&self, endpoint: &Endpoint) -> Result<(Client, Session), AskError> {
-        let mut candidates = self.candidates(endpoint).await?;
-        let node = candidates.first_responding().await;
-        let (addr, node) = node.map_err(|error| self.add_advice(error, &candidates))?;
-        Ok((node.client().clone(), node.client().reconnect(&addr, node.session()).await?))
+    async fn session(&self, bind: &Bind) -> Result<(Client, Session), AskError> {
+        let mut candidates = self.candidates(Need::Events, bind).await?;
+        let node = candidates.first_responding(DEFAULT_TIMEOUT).await;
+        let session = node.connection().map_err(|error| self.add_advice(error, &candidates))?;
+        Ok((node.client().clone(), session.clone()))
     }
+}
+
+type Bind = Box<dyn Fn(Network) -> BoxFuture<'static, Result<Endpoint, AskError>> + Send + Sync>;
+
+fn through(endpoint: &Endpoint) -> Bind {
+    let endpoint = endpoint.clone();
+    Box::new(move |_| Box::pin(ready(Ok(endpoint.clone()))))
 }
 
 impl Watch {
@@ -108,7 +122,7 @@ impl Watch {
     /// Continues with another target of the same network, such as one with a new secret. The
     /// difference between the lists is reported as after any interruption.
     pub fn switch_to(&mut self, target: &Target, endpoint: &Endpoint) {
-        self.updates = Follower::start(target, endpoint);
+        self.updates = Follower::start(target, through(endpoint));
         self.tracker.interrupt(None);
     }
 }
@@ -122,7 +136,7 @@ impl fmt::Debug for Watch {
 /// The connection of a watch.
 struct Follower {
     target: Target,
-    endpoint: Endpoint,
+    bind: Bind,
     response: Option<BoxStream<'static, Result<Update, AskError>>>,
     /// Whether the next failure is the first of an interruption.
     is_live: bool,
@@ -133,11 +147,11 @@ struct Follower {
 }
 
 impl Follower {
-    fn start(target: &Target, endpoint: &Endpoint) -> BoxStream<'static, Result<Update, AskError>> {
-        let (target, endpoint, delay) = (target.clone(), endpoint.clone(), Duration::ZERO);
+    fn start(target: &Target, bind: Bind) -> BoxStream<'static, Result<Update, AskError>> {
+        let (target, delay) = (target.clone(), Duration::ZERO);
         // This machine's node may be switching its secret, so its first failure is retried too.
         let is_live = target.location.is_local();
-        let follower = Self { target, endpoint, response: None, is_live, resuming: None, delay };
+        let follower = Self { target, bind, response: None, is_live, resuming: None, delay };
         stream::unfold(follower, |mut it| async move { Some((it.next().await, it)) }).boxed()
     }
 
@@ -183,7 +197,7 @@ impl Follower {
             Some(response) => response,
             none => {
                 sleep(self.delay).await;
-                let session = self.target.session(&self.endpoint);
+                let session = self.target.session(&self.bind);
                 let (client, session) = match &self.resuming {
                     Some((deadline, error)) => {
                         let left = deadline.saturating_duration_since(Instant::now());

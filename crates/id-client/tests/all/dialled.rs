@@ -7,8 +7,9 @@ use std::{
 
 use crate::server::{End, Script, Server, bind, page};
 use id_client::{
-    CrawledPeer, Crawler, DialOutcome, FailKind, FailStage, Limits, PeerStatus,
+    CrawledPeer, Crawler, FailKind, Limits, PeerStatus,
     id_proto::{MetaResponse, Network},
+    internals::{DialOutcome, FailStage},
     iroh::{EndpointAddr, SecretKey, TransportAddr},
 };
 

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use id_client::{
     Client,
-    advanced::connect_watched,
     id_proto::version::META_ALPN,
+    internals::connect_watched,
     iroh::{Endpoint, EndpointAddr},
 };
 use tokio::net::UdpSocket;

@@ -8,7 +8,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use id_client::{Hubs, limited_transport};
+use id_client::{Hubs, internals::limited_transport};
 use id_proto::iroh_base::SecretKey;
 use iroh::{
     Endpoint, EndpointAddr,

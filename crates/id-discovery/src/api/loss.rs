@@ -55,8 +55,10 @@ pub(super) async fn connect_unless_lost(
     };
     let dial = async {
         match is_known {
-            true => id_client::advanced::connect_watched(endpoint, peer, alpn).await,
-            false => id_client::connect(endpoint, peer, alpn, ConnectOptions::new()).await,
+            true => id_client::internals::connect_watched(endpoint, peer, alpn).await,
+            false => {
+                id_client::internals::connect(endpoint, peer, alpn, ConnectOptions::new()).await
+            }
         }
     };
     tokio::select! {

@@ -6,7 +6,7 @@
 
 use std::{any::Any, sync::Arc, time::Instant};
 
-use id_client::{for_questions, limited_transport};
+use id_client::internals::{for_questions, limited_transport};
 use iroh::endpoint::{Controller, ControllerFactory, QuicTransportConfigBuilder, RttEstimator};
 use noq::congestion::CubicConfig;
 

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicU64, atomic::Ordering},
 };
 
-use id_client::{AddressPolicy, Hubs, hub_internals::Login};
+use id_client::{AddressPolicy, Hubs, internals::Login};
 use id_core::{
     View,
     hubs::{Fault, HubState, Known},

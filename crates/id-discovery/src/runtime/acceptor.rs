@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use id_client::limited_transport;
+use id_client::internals::limited_transport;
 use id_proto::{roster::JOIN_ALPN_PREFIX, version::META_ALPN};
 use iroh::{
     Endpoint,
@@ -79,7 +79,8 @@ impl Acceptor {
             Arc::new(builder.set_transport_config(transport.build()).build())
         };
         let configs = Configs {
-            rpc: (!has_hooks).then(|| config(id_client::for_questions(limited_transport()))),
+            rpc: (!has_hooks)
+                .then(|| config(id_client::internals::for_questions(limited_transport()))),
             others: Arc::new(transports.into_iter().map(|(alpn, it)| (alpn, config(it))).collect()),
         };
         let stop = CancellationToken::new();

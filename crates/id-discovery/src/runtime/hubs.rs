@@ -13,7 +13,7 @@ use futures::{
 };
 use id_client::{
     AddressPolicy, Hubs,
-    hub_internals::{Login, Uplinks},
+    internals::{Login, Uplinks},
 };
 use id_core::{
     LARGE, View,

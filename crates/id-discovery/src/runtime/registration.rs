@@ -283,7 +283,9 @@ impl Handlers {
         let (knocks, networks) = (self.knocks.clone(), self.networks.clone());
         Arc::new(move |incoming| match (knocks.filter(incoming), &limits) {
             (Some(outcome), _) => outcome,
-            _ if id_client::is_misdialled(incoming, &me) => IncomingFilterOutcome::Ignore,
+            _ if id_client::internals::is_misdialled(incoming, &me) => {
+                IncomingFilterOutcome::Ignore
+            }
             _ if networks.is_on_standby() && !is_local_call(incoming) => {
                 IncomingFilterOutcome::Ignore
             }

@@ -22,7 +22,7 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
 };
 use data_encoding::BASE64;
-use id_client::{Graph, PeerStatus};
+use id_client::{PeerStatus, internals::Graph};
 use id_discovery::daemon::{
     PROBE_TIMEOUT,
     membership::{Entry, View},

@@ -27,10 +27,11 @@ struct Handler {
 
 pub(super) fn protocol(admission: Admission) -> Protocol {
     let handler = Handler { admission, strangers: Semaphore::new(MAX_STRANGERS) };
-    let transport = id_client::limited_transport().max_concurrent_bidi_streams(0_u32.into());
+    let transport =
+        id_client::internals::limited_transport().max_concurrent_bidi_streams(0_u32.into());
     Protocol {
         alpn: hub::ALPN,
-        transport: id_client::for_questions(transport),
+        transport: id_client::internals::for_questions(transport),
         handler: handler.into(),
     }
 }

@@ -189,7 +189,7 @@ async fn dial(shared: &Arc<Shared>, host: PublicKey) -> Result<Arc<Carrier>, Ref
     let transport = carrier::lasting(carrier::outgoing()).build();
     let options = ConnectOptions::new().with_transport_config(transport);
     let addr = shared.reader.with_relays(host.into());
-    let connection = id_client::connect(&shared.endpoint, addr, MEMBER_ALPN, options)
+    let connection = id_client::internals::connect(&shared.endpoint, addr, MEMBER_ALPN, options)
         .await
         .inspect_err(|error| debug!(peer = %host, %error, "cannot dial the host of a service"))
         .map_err(|_| Refusal::Unreachable)?;

@@ -92,7 +92,7 @@ fn direct(addr: &TransportAddr) -> Option<SocketAddr> {
 
 async fn responds(shared: &Shared, peer: PublicKey) -> bool {
     let options = ConnectOptions::new().with_transport_config(id_client::transport_config());
-    let dial = id_client::connect(&shared.endpoint, peer, META_ALPN, options);
+    let dial = id_client::internals::connect(&shared.endpoint, peer, META_ALPN, options);
     matches!(timeout(SILENCE, dial).await, Ok(Ok(_)))
 }
 

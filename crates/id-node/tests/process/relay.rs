@@ -7,12 +7,12 @@ use id_discovery::daemon::data_dir::last_network;
 use id_node::{
     id_client::{
         Hubs, crypto_provider,
-        hub_internals::{Login, Uplinks},
         id_proto::{
             Network,
             hub::{self, Hub},
             iroh_base::SecretKey,
         },
+        internals::{Login, Uplinks},
     },
     iroh::{Endpoint, dns::DnsResolver, tls::CaTlsConfig},
 };

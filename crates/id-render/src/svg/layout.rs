@@ -9,7 +9,7 @@ use std::{
     f64::consts::{PI, TAU},
 };
 
-use id_client::Graph;
+use id_client::internals::Graph;
 
 use super::MAX_LABELLED;
 use crate::{Document, Row};

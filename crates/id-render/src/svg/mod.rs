@@ -12,7 +12,7 @@ use std::{
     io::{self, Write},
 };
 
-use id_client::{Graph, PeerStatus};
+use id_client::{PeerStatus, internals::Graph};
 use layout::{Centre, Layout, Polar, Spot};
 
 use crate::{

@@ -171,7 +171,7 @@ async fn candidates(
         .start();
     while crawl.next().await.is_some() {}
     let report = crawl.finish().await;
-    let verdict = Verdict::of_crawl(&report, client, &ask.nodes, None).await;
+    let verdict = Verdict::of_crawl(&report, client, &ask.nodes).await;
     let mut peers = report.peers;
     peers.sort_by_key(|peer| peer.depth);
     let announced: Vec<_> = peers.into_iter().filter_map(|peer| peer.announcement).collect();

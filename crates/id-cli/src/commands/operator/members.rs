@@ -10,13 +10,14 @@ use std::{
 use anyhow::Result;
 use futures::{TryStreamExt, future::join_all};
 use id_client::{
-    AskError, Client, FailKind, MAX_ENTRIES, Session, ToldKeyring,
+    AskError, Client, FailKind, MAX_ENTRIES, Session,
     id_proto::{
         Keyring, Network, NetworkTag, PeerState, SecretState, SignedAnnouncement, SignedKeyring,
         SyncRequest, hub,
         iroh_base::{EndpointAddr, PublicKey},
         roster::{Summary, Unfinished},
     },
+    internals::ToldKeyring,
 };
 use id_discovery::daemon::{Roster, data_dir::SecretHistory};
 use id_render::sanitize;

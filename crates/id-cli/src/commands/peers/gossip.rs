@@ -8,8 +8,9 @@ use std::{
 
 use anyhow::{Context, Result};
 use id_client::{
-    AddressPolicy, AskError, FailKind, Hubs, StandingState, StartNode, StopReason, Verdict,
+    AddressPolicy, AskError, FailKind, Hubs, StandingState, StopReason, Verdict,
     id_proto::{Peer, PeerEntry, SignedAnnouncement, Source, iroh_base::EndpointAddr},
+    internals::StartNode,
 };
 use id_discovery::{DhtBootstrap, NodeConfig, Relay, daemon::Observer};
 use id_render::{Document, Header};
@@ -32,7 +33,7 @@ impl Search<'_> {
         header: Header,
         bootstrap: &[EndpointAddr],
     ) -> Result<Outcome> {
-        let (settings, started) = (self.settings, self.started);
+        let (settings, wait) = (self.settings, self.wait);
         let config = NodeConfig {
             bootstrap: bootstrap.to_vec(),
             dht: (cfg!(feature = "dht") && self.may_use_dht(bootstrap)).then(DhtBootstrap::default),
@@ -70,9 +71,9 @@ impl Search<'_> {
         };
         let n_omitted = first.as_ref().map_or(0, |(node, _)| node.n_omitted());
         let mut document =
-            Document::of_gossip(header, &entries, stopped_by, &settings.limits, started.elapsed());
+            Document::of_gossip(header, &entries, stopped_by, &settings.limits, wait.elapsed());
         // The listener joined after earlier departures were broadcast, so query a node for them.
-        let time_left = settings.limits.timeout.saturating_sub(started.elapsed());
+        let time_left = wait.time_left();
         let absence = match &first {
             Some((node, addr)) => self.absence_at(node, addr, time_left).await,
             None => Ok(Vec::new()),
@@ -85,17 +86,7 @@ impl Search<'_> {
         document.set_omitted(n_omitted);
         document.apply_verdict(&verdict);
         let found = entries.into_iter().map(|entry| entry.announcement).collect();
-        let silence = self.silence;
-        Ok(Outcome {
-            document,
-            stopped_by,
-            verdict,
-            found,
-            not_handed: None,
-            silence,
-            lone: None,
-            namesakes: Vec::new(),
-        })
+        Ok(Outcome { found, silence: self.silence, ..Outcome::new(document, stopped_by, verdict) })
     }
 
     /// Requests the gone peers of a start node. Fails only if that node has responded before: one
@@ -125,13 +116,16 @@ impl Search<'_> {
     ) -> (Option<StopReason>, Option<(StartNode, EndpointAddr)>) {
         let timeout = self.settings.limits.timeout;
         loop {
-            let stopped_by = self.listen_until_settled(observer, self.started + timeout).await;
+            let stopped_by =
+                self.listen_until_settled(observer, Instant::now() + self.wait.time_left()).await;
             let has_time = matches!(stopped_by, None | Some(StopReason::MaxPeers));
             let source = self.start_nodes(&observer.entries(), bootstrap).into_iter().next();
             let Some(addr) = source.filter(|_| has_time) else { return (stopped_by, None) };
-            let node = StartNode::query_briefly(&self.client, addr.clone(), timeout).await;
+            let client = self.client.clone().with_timeout(self.wait.request_timeout);
+            let mut node = StartNode::query(&client, addr.clone()).await;
+            node.is_local = self.settings.is_local;
             let is_joining = observer.is_joining() || node.verdict().is_joining();
-            if stopped_by.is_some() || !is_joining || self.started.elapsed() >= timeout / 2 {
+            if stopped_by.is_some() || !is_joining || self.wait.elapsed() >= timeout / 2 {
                 return (stopped_by, Some((node, addr)));
             }
         }
@@ -192,7 +186,7 @@ impl Search<'_> {
                 _ = polls.tick() => match observer.entries().len() {
                     n if n > max_peers => return Some(StopReason::MaxPeers),
                     // Leave half of the timeout for the crawl, which finds the remaining peers.
-                    1.. if self.settings.crawls && self.started.elapsed() >= self.settings.limits.timeout / 2 => return None,
+                    1.. if self.settings.crawls && self.wait.elapsed() >= self.settings.limits.timeout / 2 => return None,
                     0 => self.explain_silence(observer),
                     n => self.progress.on_known(n),
                 },

@@ -8,8 +8,9 @@ use std::{
 
 use futures::{StreamExt, stream};
 use id_client::{
-    AddressPolicy, DialOutcome, FailKind, PeerStatus, Session, StopReason,
+    AddressPolicy, FailKind, PeerStatus, Session, StopReason,
     id_proto::iroh_base::{EndpointAddr, PublicKey, TransportAddr},
+    internals::DialOutcome,
     iroh::Endpoint,
 };
 use id_discovery::daemon::{

@@ -1,8 +1,9 @@
 //! The exit code of a search, and its messages on stderr.
 
 use id_client::{
-    Agreement, Alone, FailKind, PeerState, PeerStatus, StopReason, Verdict,
+    FailKind, PeerState, PeerStatus, StopReason, Verdict,
     id_proto::{TagFilter, iroh_base::PublicKey},
+    internals::{Agreement, Alone},
 };
 use id_render::{
     Document, Row,
@@ -16,7 +17,7 @@ use crate::{
     commands::{hint, loopback_hint, node_state::incomplete},
     exit::Exit,
     filter::PeerFilter,
-    known::{Match, namesake, taken_name},
+    known::{NameMatch, namesake, taken_name},
     output::{Format, short_duration, short_id},
     settings::{OutputSettings, PeersSettings},
     stderr,
@@ -159,9 +160,9 @@ fn namesakes(outcome: &Outcome, wanted: Wanted<'_>) -> Vec<String> {
 }
 
 /// Returns the strongest way in which `called` denotes a present or gone peer.
-fn best_match(called: &str, Outcome { document, .. }: &Outcome) -> Option<Match> {
+fn best_match(called: &str, Outcome { document, .. }: &Outcome) -> Option<NameMatch> {
     let all = document.peers.iter().chain(document.gone());
-    all.filter_map(|it| Match::of(&it.node_id, it.name.as_deref(), called)).min()
+    all.filter_map(|it| NameMatch::of(&it.node_id, it.name.as_deref(), called)).min()
 }
 
 /// Returns whether an expected peer may be unknown only because the list ends at `--max-peers`.
@@ -176,13 +177,13 @@ fn missing(called: &str, outcome: &Outcome) -> Option<String> {
     }
     let (document, best) = (&outcome.document, best_match(called, outcome));
     let is_it = |name: &Option<String>, id: &str| {
-        best.is_some() && Match::of(id, name.as_deref(), called) == best
+        best.is_some() && NameMatch::of(id, name.as_deref(), called) == best
     };
     let mut listed =
         document.peers.iter().filter(|peer| is_it(&peer.name, &peer.node_id)).peekable();
     let first = listed.peek().copied();
     let is_namesake =
-        |peer: &Row| best == Some(Match::Name) && outcome.namesakes.contains(&peer.node_id);
+        |peer: &Row| best == Some(NameMatch::Name) && outcome.namesakes.contains(&peer.node_id);
     if listed.any(|peer| peer.is_up() && !is_namesake(peer)) {
         return None;
     }

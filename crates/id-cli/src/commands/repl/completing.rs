@@ -113,7 +113,7 @@ mod tests {
 
     fn typed(line: &str) -> Vec<String> {
         let mut known = Known::default();
-        known.learn(&id_client::id_proto::Network::public(), &samples::partial());
+        known.learn(&id_client::id_proto::Network::public(), &samples::partial(), None);
         let (start, found) = complete(line, &Line::command(), &known);
         assert!(found.is_empty() || line.is_char_boundary(start));
         found.into_iter().map(|candidate| candidate.typed).collect()

@@ -2,14 +2,15 @@
 
 use anyhow::Result;
 use id_client::{
-    StandingState, StartNode, Verdict,
+    StandingState, Verdict,
     id_proto::{Peer, PeerState, iroh_base::PublicKey},
+    internals::{StartNode, Wait},
 };
 use id_render::how_gone;
 
 use crate::{
     commands::{
-        node_state::{TableWait, absence},
+        node_state::{absence, wait_note},
         operator::{Operator, Secrets},
     },
     exit::Exit,
@@ -26,7 +27,7 @@ pub(super) struct Presence {
 impl Presence {
     /// Queries the local node for its members, and waits for a complete list, as `peers` does.
     pub(super) async fn of(operator: &mut Operator) -> Result<(Self, Secrets)> {
-        let mut wait = TableWait::new(operator.timeout, true);
+        let mut wait = Wait::new(operator.timeout).on_long_wait(wait_note(true));
         loop {
             let secret = operator.network.tag();
             let client = operator.client.clone().with_network(operator.network.clone());

@@ -2,12 +2,18 @@
 //!
 //! Peer-supplied text reaches the command only through stdin and variables, never its command line.
 
-use std::{process::Stdio, time::Duration};
+use std::{process::Stdio, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
-use id_proto::tag_list;
+use id_discovery::daemon::endpoint::EndpointOptions;
+use id_proto::{AskError, FailKind, tag_list};
 use id_render::{events::EventLine, sanitize};
-use tokio::{io::AsyncWriteExt, process::Command, sync::mpsc, time::timeout};
+use tokio::{
+    io::AsyncWriteExt,
+    process::Command,
+    sync::{OnceCell, mpsc},
+    time::timeout,
+};
 
 use super::{
     handler_events::{MAX_QUEUED, Notice, follow},
@@ -15,8 +21,12 @@ use super::{
     process_group::Group,
 };
 use crate::{
-    cli::WatchArgs, context::CommandContext, exit::Exit, output::short_id, relays::Relays,
-    settings::WatchSettings, stderr,
+    cli::WatchArgs,
+    context::{CLOSE_TIMEOUT, CommandContext},
+    exit::Exit,
+    output::short_id,
+    relays::Relays,
+    stderr,
 };
 
 /// Timeout of a command. Origin: a guess; later events wait meanwhile.
@@ -30,8 +40,17 @@ pub(super) async fn run(command: &str, args: &WatchArgs, ctx: &CommandContext) -
     if !local.runs() {
         return Err(local.missing().into());
     }
-    let endpoint = ctx.endpoint(Relays::NONE, local.key()).await?;
-    let watch = WatchSettings::local_target(&args.network).watch(&endpoint);
+    // Only a node without a socket needs an endpoint.
+    let (endpoint, key) = (Arc::new(OnceCell::new()), local.key());
+    let shared = endpoint.clone();
+    let watch = local.target().watch_through(Box::new(move |_| {
+        let options = EndpointOptions { secret_key: key.clone(), ..EndpointOptions::default() };
+        let endpoint = shared.clone();
+        Box::pin(async move {
+            let bound = endpoint.get_or_try_init(async || Relays::NONE.bind(options).await).await;
+            bound.cloned().map_err(|error| AskError::new(FailKind::Internal, error))
+        })
+    }));
     let outputs = Outputs::new(args.json).context("can't create pipes for the command")?;
     let mut handler = Handler { command, outputs: &outputs, has_warned: false };
     let (sender, mut notices) = mpsc::channel(MAX_QUEUED);
@@ -54,6 +73,9 @@ pub(super) async fn run(command: &str, args: &WatchArgs, ctx: &CommandContext) -
         () = interrupt.asked() => Ok(Exit::Interrupted),
     };
     outputs.close().await;
+    if let Some(endpoint) = endpoint.get() {
+        let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
+    }
     outcome
 }
 

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use id_client::{
-    Answer, CrawlEvent, CrawlReport, Past, StopReason,
+    CrawlEvent, CrawlReport, StopReason,
     id_proto::{Peer, PeerState, iroh_base::PublicKey},
+    internals::{Answer, Past},
 };
 
 use id_render::{Document, events::Healths};

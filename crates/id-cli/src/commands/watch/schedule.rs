@@ -10,8 +10,9 @@ use std::{
 };
 
 use id_client::{
-    Answer, CrawlReport, Named, Past, Use,
+    CrawlReport,
     id_proto::{SignedAnnouncement, iroh_base::PublicKey},
+    internals::{Answer, Named, Past, Use},
 };
 
 /// Growth factor of a responsive peer's polling interval. Origin: Nebula's.

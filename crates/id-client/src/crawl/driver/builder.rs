@@ -5,6 +5,7 @@ use std::{
     net::SocketAddr,
     num::NonZeroUsize,
     sync::Arc,
+    time::Duration,
 };
 
 use futures::stream::FuturesUnordered;
@@ -13,17 +14,19 @@ use iroh::{Endpoint, EndpointAddr};
 
 use super::Crawl;
 use crate::{
-    AddressPolicy,
-    client::Session,
+    AddressPolicy, Client,
+    appraisal::Call,
     clock::{self, Instant},
     crawl::{
         concurrency::ConcurrencyController, dialler::Dialler, event::CrawlEvent, limits::Limits,
         past::Past, slow_dial::SlowDialThreshold, state::CrawlState,
     },
     endpoints::Endpoints,
+    start_node::StartNode,
     transport::Transport,
-    verdict::{MAX_CHECKED_SEEDS, StartNode},
+    verdict::MAX_CHECKED_SEEDS,
     verification::Checker,
+    wait::Wait,
 };
 
 /// A builder for a [`Crawl`].
@@ -44,9 +47,7 @@ pub struct Crawler {
     limits: Limits,
     network: Network,
     own_id: Option<PublicKey>,
-    trusted: Option<PublicKey>,
-    wants_reports: bool,
-    session: Option<Session>,
+    call: Option<Call>,
     address_policy: Option<AddressPolicy>,
     paths: BTreeMap<PublicKey, SocketAddr>,
     past: Past,
@@ -81,9 +82,7 @@ impl Crawler {
             limits: Limits::default(),
             network: Network::public(),
             own_id: None,
-            trusted: None,
-            wants_reports: false,
-            session: None,
+            call: None,
             address_policy: None,
             paths: BTreeMap::new(),
             past: Past::default(),
@@ -121,19 +120,32 @@ impl Crawler {
         Self { own_id: Some(id), ..self }
     }
 
-    /// Takes the entries of `node` without verifying their signatures, which are most of the work
-    /// of a long table. Only for the caller's own node: the report then proves nothing.
+    /// Continues a call that has queried the `first` seed, or was interrupted before that. Returns
+    /// the addresses at which that seed has reached its peers, if it is this machine's node.
+    ///
+    /// The timeout then counts from the start of `wait`. The first seeds are asked for their standing
+    /// and states together with their tables, for [`Crawl::conclude`]. Cancel safe.
     #[doc(hidden)]
-    pub fn trust(self, node: PublicKey) -> Self {
-        Self { trusted: Some(node), ..self }
-    }
-
-    /// Asks the first start nodes for their standing and states together with their tables, for
-    /// [`Crawl::conclude`]. The connection of `first` is reused, and must be one of the endpoint
-    /// that this builder was created with.
-    #[doc(hidden)]
-    pub fn with_reports(self, first: Option<&StartNode>) -> Self {
-        Self { wants_reports: true, session: first.and_then(StartNode::session).cloned(), ..self }
+    pub async fn continue_from(
+        &mut self,
+        first: Option<&StartNode>,
+        wait: &Wait,
+    ) -> BTreeMap<PublicKey, SocketAddr> {
+        let Some(endpoint) = self.dialler.endpoint().cloned() else { return BTreeMap::new() };
+        let client = Client::new(endpoint.clone()).with_network(self.network.clone());
+        let (seeds, since) = (self.seeds.clone(), wait.started);
+        self.call = Some(Call { client, seeds, first: first.cloned(), since });
+        let Some((first, session)) = first.zip(first.and_then(StartNode::session)) else {
+            return BTreeMap::new();
+        };
+        if let Some(hubs) = &first.hubs {
+            hubs.discover(&endpoint, &self.seeds, &self.limits).await;
+        }
+        // A remote node could use its paths to direct the crawl at any address on the local network.
+        if first.is_local {
+            self.paths = session.peer_paths().await.unwrap_or_default();
+        }
+        self.paths.clone()
     }
 
     /// Sets the filter for announced addresses.
@@ -151,7 +163,7 @@ impl Crawler {
     }
 
     /// Sets the cached responses of an earlier crawl, each applied according to its
-    /// [`Use`](crate::Use).
+    /// [`Use`](crate::internals::Use).
     ///
     /// A cached response is applied only when the crawl reaches its peer, as a seed or through
     /// another response. With the same seeds and all responses cached, a crawl reproduces the
@@ -171,11 +183,15 @@ impl Crawler {
         let policy = self.address_policy.take();
         let policy = policy.unwrap_or_else(|| self.dialler.policy(&self.network, &self.seeds));
         let transport = self.dialler.into_transport(&self.network, &self.limits);
-        let deadline = clock::deadline(self.limits.timeout);
+        let waited = self.call.as_ref().map_or(Duration::ZERO, |it| it.since.elapsed());
+        let deadline = clock::deadline(self.limits.timeout.saturating_sub(waited));
+        let first = self.call.as_ref().and_then(|it| it.first.as_ref());
+        // A request through the socket would not show whether the node can be dialled.
+        let session = first.and_then(StartNode::session).filter(|it| !it.is_local()).cloned();
         let Limits { ask_timeout, connect_timeout, concurrency, .. } = self.limits;
         let most = self.max_concurrency.unwrap_or(concurrency).max(concurrency);
         let tag = self.network.tag();
-        let reporters = self.seeds.iter().take(MAX_CHECKED_SEEDS).filter(|_| self.wants_reports);
+        let reporters = self.call.iter().flat_map(|it| &it.seeds).take(MAX_CHECKED_SEEDS);
         let reports = reporters.map(|seed| (seed.id, None)).collect();
         let state = CrawlState::new(self.seeds, self.limits, tag, self.own_id);
         let state = state.network_tags(self.network.tags());
@@ -186,9 +202,10 @@ impl Crawler {
             events: state.stopped_by().map(CrawlEvent::LimitHit).into_iter().collect(),
             state,
             past: self.past,
-            trusted: self.trusted,
+            call: self.call,
+            waited,
             reports,
-            session: self.session,
+            session,
             in_flight: FuturesUnordered::new(),
             started: Instant::now(),
             deadline,

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use super::*;
 use crate::{
-    Alone, CrawlEvent, StopReason, Told, crawl::report::MIN_ASKED_ALONE, memory::Behaviour,
+    CrawlEvent, StopReason,
+    crawl::report::MIN_ASKED_ALONE,
+    internals::{Alone, Told},
+    memory::Behaviour,
 };
 
 /// A network with the hostile seed 0 and the honest seed 1. Honest peers follow from index 2, all

@@ -13,7 +13,8 @@ use id_proto::{
 
 use super::*;
 use crate::{
-    Answer, CrawlEvent, FailKind, Named, Past, RejectReason, Told, Use,
+    CrawlEvent, FailKind, RejectReason,
+    internals::{Answer, Named, Past, Told, Use},
     memory::{Behaviour, Lie},
 };
 

@@ -9,8 +9,9 @@ use id_proto::{
 
 use super::*;
 use crate::{
-    AddressPolicy, CrawlEvent, DialOutcome, FailKind, FailStage, RejectReason,
+    AddressPolicy, CrawlEvent, FailKind, RejectReason,
     crawl::state::MAX_FORGED,
+    internals::{DialOutcome, FailStage},
     memory::{self, Behaviour, Lie},
 };
 
@@ -187,16 +188,13 @@ async fn multi_page_table_is_read_completely() {
 }
 
 #[tokio::test]
-async fn long_page_is_verified_unless_its_own_responder_is_trusted() {
+async fn long_page_is_verified() {
     let network = MemoryNetwork::star(200).with_lie(0, Lie::Forged).with_lie(0, Lie::Expired);
-    for (trusted, n_bad_signatures) in [(1, 1), (0, 0)] {
-        let crawler = crawler(&network, &[0], depth(0.into())).trust(network.id(trusted));
-        let report = crawler.start().run().await;
-        let rejected = &peer(&network, &report, 0).rejected;
-        assert_eq!(rejected.get(&RejectReason::BadSignature).unwrap_or(&0), &n_bad_signatures);
-        assert_eq!(rejected[&RejectReason::Expired], 1);
-        assert!(report.summary().known >= 200);
-    }
+    let report = crawl(&network, depth(0.into())).await;
+    let rejected = &peer(&network, &report, 0).rejected;
+    assert_eq!(rejected[&RejectReason::BadSignature], 1);
+    assert_eq!(rejected[&RejectReason::Expired], 1);
+    assert!(report.summary().known >= 200);
 }
 
 #[tokio::test]

@@ -193,15 +193,6 @@ fn list(
     reading: &Reading,
 ) -> PeerList {
     let (verdict, n_omitted) = (reading.verdict.clone(), reading.n_omitted);
-    let stated = |peer: &Peer| {
-        let (announcement, source) = (peer.announcement().clone(), id_proto::Source::Gossip);
-        let age = std::time::Duration::ZERO;
-        let now = std::time::UNIX_EPOCH + crate::clock::unix_time();
-        let gone_for = peer.gone_since().and_then(|it| now.duration_since(it).ok());
-        let entry = id_proto::PeerEntry { announcement, age, source, verified_age: None };
-        id_proto::StatedPeer { entry, state: peer.state(), gone_for: gone_for.unwrap_or_default() }
-    };
-    let states = present.values().chain(gone.values()).map(stated).collect();
-    let peers = present.values().cloned().collect();
-    PeerList::new(crate::target::table::Table { peers, states, verdict, n_omitted })
+    let (peers, gone) = (present.values().cloned().collect(), gone.into_values().collect());
+    PeerList { peers, gone, verdict, n_omitted }
 }

@@ -161,7 +161,7 @@ pub(super) enum DialKind {
 pub(super) async fn connect(endpoint: &Endpoint, addr: EndpointAddr) -> Option<Connection> {
     let config = gossip::congestion::transport().max_concurrent_bidi_streams(0_u32.into()).build();
     let options = ConnectOptions::new().with_transport_config(config);
-    id_client::advanced::connect_direct_first(endpoint, addr, ALPN, options).await.ok()
+    id_client::internals::connect_direct_first(endpoint, addr, ALPN, options).await.ok()
 }
 
 impl Swarm {

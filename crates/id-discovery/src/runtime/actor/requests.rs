@@ -6,9 +6,7 @@ mod tests;
 use std::{net::SocketAddr, pin::pin, time::Duration};
 
 use futures::{StreamExt, future::join};
-use id_client::{
-    AskError, Client, FailKind, Route, Session, Whoami, hub_internals::with_head_start,
-};
+use id_client::{AskError, Client, FailKind, Route, Session, Whoami, internals::with_head_start};
 use id_core::{
     membership::{BeaconResult, SyncEnd, TagRequest},
     overlay::Input,

@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, ops::Range, time::Duration};
 
-use id_client::hub_internals::{Effect, Link, Packet, Routes};
+use id_client::internals::{Effect, Link, Packet, Routes};
 use id_core::hubs::{Candidate, HubState, HubTable, Known};
 use id_proto::{
     hub::{Hub, Login},

@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt};
-use id_client::{AskError, Client, FailKind, hub_internals::subnet};
+use id_client::{AskError, Client, FailKind, internals::subnet};
 use id_core::{
     LARGE,
     keyring::{Secrets, SigningKeys},

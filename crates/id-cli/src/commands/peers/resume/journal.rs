@@ -11,8 +11,9 @@ use std::{
 
 use anyhow::{Result, anyhow};
 use id_client::{
-    Answer, Crawl, CrawlEvent, Past,
+    Crawl, CrawlEvent,
     id_proto::{SignedAnnouncement, iroh_base::PublicKey},
+    internals::{Answer, Past},
 };
 use serde::Serialize;
 

@@ -9,12 +9,13 @@ use std::{
 
 use encoding_rs::{Encoding, UTF_8};
 use id_client::{
-    Answer, Named, Past, PathKind, PeerStatus, RejectReason, Route, Use,
+    PathKind, PeerStatus, RejectReason, Route,
     id_proto::{
         SignedAnnouncement, TagSet, UnverifiedAnnouncement,
         iroh_base::PublicKey,
         limits::{MAX_CLOCK_SKEW, MAX_SIGNED_LEN},
     },
+    internals::{Answer, Named, Past, Use},
 };
 use id_render::check_version;
 use serde::{Deserialize, de::DeserializeOwned};

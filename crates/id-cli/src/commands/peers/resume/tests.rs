@@ -7,8 +7,9 @@ use std::{
 };
 
 use id_client::{
-    CrawlReport, Crawler, Depth, Limits, Past, Use,
+    CrawlReport, Crawler, Depth, Limits,
     id_proto::{Network, SignedAnnouncement},
+    internals::{Past, Use},
     memory::{Behaviour, Lie, MemoryNetwork},
 };
 use id_proto::iroh_base::SecretKey;
