@@ -26,10 +26,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::Arc,
+    time::Duration,
 };
 
 use id_proto::{
-    Network, NetworkTag, SignError,
+    Network, NetworkTag, PeerState, SignError,
     iroh_base::{PublicKey, SecretKey},
     roster::{BucketDigests, Digest, RecordAction, RecordHash, RosterId, SignedRecord, Summary},
 };
@@ -253,6 +254,26 @@ impl Roster {
             None if self.former().contains_key(node) => None,
             None => name.is_some_and(|it| names::has_id(it, node)).then_some(0),
         }
+    }
+
+    /// Returns the length of the lease of an ephemeral member that is suspected, is lost or has left.
+    ///
+    /// Such members come and go, so that is *churn*, and no fault. A node suspects or loses a peer
+    /// only while a neighbour responds. Without one, the peer is out of reach, and the fault may be
+    /// the node's own.
+    pub fn churn(
+        &self,
+        node: &PublicKey,
+        name: Option<&str>,
+        state: PeerState,
+    ) -> Option<Duration> {
+        if !matches!(state, PeerState::Suspected | PeerState::Lost | PeerState::Left) {
+            return None;
+        }
+        self.lease_end(node, name)?;
+        let key = self.0.state.members.get(node).and_then(|it| it.invitation);
+        let secs = key.and_then(|key| self.invitations().get(&key)?.lease_secs);
+        Some(Duration::from_secs(secs.unwrap_or(0).into()))
     }
 
     /// Returns the Unix time at which a member joined. For an ephemeral member, the roster keeps

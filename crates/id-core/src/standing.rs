@@ -202,16 +202,20 @@ fn without_neighbour(
     now: Now,
 ) -> Option<Standing> {
     // The only neighbour may be an observer, such as `id-cli peers --gossip`.
-    let has_lost_all = view.entries.is_empty() && view.has_missing();
+    let has_lost_all = view.entries.is_empty() && misses_peer(view, roster);
     if !view.isolated && (view.neighbours.is_empty() || !has_lost_all) {
         return view.neighbours.is_empty().then(|| StandingState::Alone.because("gossip is off"));
     }
     let is_expected = |peer: &PublicKey| *peer != view.own.node_id && !view.is_excused(peer);
     let expects_peers = !view.entries.is_empty()
         || view.awaited().next().is_some()
-        || view.has_missing()
+        || has_lost_all
         || (view.n_gone() == 0 && view.configured().any(is_expected))
-        || roster.is_some_and(|it| it.members(now.unix.as_secs()).any(|(id, _)| is_expected(id)));
+        || roster.is_some_and(|roster| {
+            roster.members(now.unix.as_secs()).any(|(id, member)| {
+                is_expected(id) && (member.expires.is_none() || is_unsaved(id, view, roster, now))
+            })
+        });
     let n_in_table = view.entries.len() + view.n_out_of_reach();
     // Strangers come and go, so their absence blames this machine only if the DHT is silent too.
     let misses_only_strangers =
@@ -241,6 +245,28 @@ fn without_neighbour(
              `id-cli doctor` tests them",
         ),
     })
+}
+
+/// Returns whether a peer is lost or out of reach, other than by [churn](Roster::churn).
+fn misses_peer(view: &View, roster: Option<&Roster>) -> bool {
+    view.gone().filter(|it| it.state.is_missing()).any(|it| {
+        let peer = &it.entry.announcement;
+        let churn = |roster: &Roster| roster.churn(&peer.node_id, peer.name.as_deref(), it.state);
+        roster.and_then(churn).is_none()
+    })
+}
+
+/// Returns whether an ephemeral member may have joined after the last run has saved its peers, and
+/// so may still be running. Any other one without a record was forgotten, or evicted by later ones.
+fn is_unsaved(member: &PublicKey, view: &View, roster: &Roster, now: Now) -> bool {
+    if view.has_ever_synced() || view.absent(member).is_some() {
+        return false;
+    }
+    let renewed_at = Duration::from_secs(roster.admitted_at(member).unwrap_or(0));
+    let age = now.unix.saturating_sub(renewed_at);
+    // The roster's times are rounded down.
+    age > now.mono + Duration::from_secs(1)
+        && view.gone().chain(view.retired()).all(|it| it.since.age(now.mono) > age)
 }
 
 fn connected(view: &View, secrets: Option<&Secrets>, now: u64) -> Standing {

@@ -5,6 +5,7 @@
 
 mod availability;
 mod checker;
+mod churn;
 mod cluster;
 mod history;
 mod host;

@@ -118,6 +118,11 @@ impl View {
         self.knowledge.has_joined && !self.isolated && !self.knowledge.tags.delays_join
     }
 
+    /// Returns whether the node has received a whole table since its start.
+    pub(crate) fn has_ever_synced(&self) -> bool {
+        self.knowledge.has_ever_synced
+    }
+
     /// Returns whether the node has yet to complete a join, as opposed to having lost its peers.
     pub(crate) fn awaits_first_table(&self) -> bool {
         !(self.has_joined() || self.isolated && self.knowledge.has_ever_synced)
