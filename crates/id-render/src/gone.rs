@@ -3,9 +3,10 @@
 use std::{
     collections::{BTreeMap, HashMap},
     net::IpAddr,
+    time::Duration,
 };
 
-use id_client::{Peer, PeerState, PeerStatus};
+use id_client::{Peer, PeerState, PeerStatus, id_proto::iroh_base::PublicKey};
 use serde::{Deserialize, Serialize};
 
 use crate::{Document, Row, read, row};
@@ -35,6 +36,18 @@ impl Document {
         let gone = gone.filter(|it| self.position(&it.node_id).is_none());
         let (former, gone) = gone.partition(Row::is_former);
         (self.gone, self.former) = (Some(gone), former);
+    }
+
+    /// Sets [`Row::churn`] by the roster's judgement of each peer's id, name and state.
+    pub fn mark_churn(
+        &mut self,
+        judge: impl Fn(&PublicKey, Option<&str>, PeerState) -> Option<Duration>,
+    ) {
+        for row in self.peers.iter_mut().chain(self.gone.iter_mut().flatten()) {
+            let state = row.state().filter(|it| *it != PeerState::Here);
+            row.churn = state
+                .and_then(|state| judge(&row.node_id.parse().ok()?, row.name.as_deref(), state));
+        }
     }
 
     /// Returns the peers that are lost, have left or are out of reach.

@@ -42,5 +42,5 @@ pub use model::{Document, Header, Tool};
 pub use presence::PresenceCounts;
 pub use read::{MAX_EDGES, check_version};
 pub use row::Row;
-pub use services::{add_last_hosts, health_symbol, health_word, is_intermittent};
+pub use services::{DepartedHost, add_last_hosts, health_symbol, health_word, is_intermittent};
 pub use tags::{IP_TAG, PORT_TAG};

@@ -1,6 +1,6 @@
 //! A peer in a document.
 
-use std::{borrow::Cow, collections::BTreeMap, net::IpAddr};
+use std::{borrow::Cow, collections::BTreeMap, net::IpAddr, time::Duration};
 
 use id_client::{
     CrawledPeer, Dialled, FailStage, PathKind, Peer, PeerState, PeerStatus, Route, Told,
@@ -98,6 +98,9 @@ pub struct Row {
     /// Whether the peer is known not to be on the network's roster.
     #[serde(skip)]
     pub is_unlisted: bool,
+    /// The length of the lease, if the peer is an ephemeral member whose absence is no fault.
+    #[serde(skip)]
+    pub churn: Option<Duration>,
     /// Whether its address is a private one that several peers announce.
     #[serde(skip)]
     pub has_shared_ip: bool,

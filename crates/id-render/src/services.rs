@@ -1,6 +1,9 @@
 //! The services in a peer's tags, with the health that follows from the peer's state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use id_client::id_proto::{
     PeerState, TagFilter, hub,
@@ -21,12 +24,11 @@ impl Row {
         offers(self.tags(), self.host_state())
     }
 
-    /// Returns the last services of a peer that has left, for [`add_last_hosts`].
-    pub fn left_services(&self) -> Vec<Offer> {
-        if self.state() != Some(PeerState::Left) || self.is_intermittent() {
-            return Vec::new();
-        }
-        offers(self.tags(), PeerState::Left)
+    /// Returns the last services of a gone peer that is not missing, for [`add_last_hosts`].
+    pub fn last_services(&self) -> Option<(Vec<Offer>, DepartedHost)> {
+        let gone_for = Duration::try_from_secs_f64(self.gone_secs?).unwrap_or(Duration::MAX);
+        let host = DepartedHost::new(self.state()?, gone_for, self.churn)?;
+        (!self.is_intermittent()).then(|| (offers(self.tags(), host.state), host))
     }
 
     /// Returns whether a listed peer announces that `service` has no health check.
@@ -39,9 +41,10 @@ impl Row {
         self.tag(hub::TAG).is_some()
     }
 
-    /// Returns whether the peer is gone without a reason, as is a member that was never seen.
+    /// Returns whether the peer is gone without a reason, as is a member that was never seen. An
+    /// ephemeral member [needs none](Self::churn).
     pub fn is_missing(&self) -> bool {
-        self.host_state().is_missing()
+        self.host_state().is_missing() && self.churn.is_none()
     }
 
     /// Returns whether the peer [may be off](is_intermittent).
@@ -61,15 +64,47 @@ pub fn is_intermittent<'a>(tag: impl FnOnce(&str) -> Option<&'a str>) -> bool {
     tag("intermittent") == Some("true")
 }
 
-/// Adds the instances on hosts that have `left`, for each service that has no other instance. Such
-/// a service is down, whereas one that has merely been scaled down lacks nothing.
+/// A host that has left, or an ephemeral one that is lost. Only a service without another instance
+/// can miss it.
+#[derive(Debug, Clone, Copy)]
+pub struct DepartedHost {
+    state: PeerState,
+    gone_for: Duration,
+    churn: Option<Duration>,
+}
+
+impl DepartedHost {
+    /// Returns `None` for any other host. `churn` is as in [`Row::churn`].
+    pub fn new(state: PeerState, gone_for: Duration, churn: Option<Duration>) -> Option<Self> {
+        let has_departed = state == PeerState::Left || state == PeerState::Lost && churn.is_some();
+        has_departed.then_some(Self { state, gone_for, churn })
+    }
+}
+
+/// Adds the instances on `departed` hosts, for each service that is down without them. A service
+/// that has merely been scaled down lacks nothing. Nor does one whose last ephemeral host has left.
 pub fn add_last_hosts<T>(
     instances: &mut Vec<T>,
-    left: impl IntoIterator<Item = T>,
+    departed: impl IntoIterator<Item = (T, DepartedHost)>,
     service: impl Fn(&T) -> &ServiceName,
 ) {
     let listed: BTreeSet<_> = instances.iter().map(|it| service(it).clone()).collect();
-    instances.extend(left.into_iter().filter(|it| !listed.contains(service(it))));
+    let departed: Vec<_> =
+        departed.into_iter().filter(|(it, _)| !listed.contains(service(it))).collect();
+    let mut last_leaves = BTreeMap::new();
+    for (instance, host) in departed.iter().filter(|it| it.1.state == PeerState::Left) {
+        let age = last_leaves.entry(service(instance).clone()).or_insert(host.gone_for);
+        *age = host.gone_for.min(*age);
+    }
+    let is_missed = |(instance, host): &(T, DepartedHost)| {
+        let Some(lease) = host.churn else { return true };
+        // A host is forgotten when its lease ends, which is half a lease after its leave at the
+        // earliest. An older crash may thus have been followed by a leave that is no longer known.
+        host.state == PeerState::Lost
+            && host.gone_for < lease / 2
+            && last_leaves.get(service(instance)).is_none_or(|age| host.gone_for <= *age)
+    };
+    instances.extend(departed.into_iter().filter(is_missed).map(|(instance, _)| instance));
 }
 
 /// Returns the word by which people see a service's health. Without a check, `up` says nothing
@@ -103,4 +138,33 @@ pub(crate) fn matches(tags: &Tags, host: PeerState, filters: &[TagFilter]) -> bo
     let current: Tags = outdated.iter().flat_map(Offer::tags).collect();
     let value = |key: &str| current.get(key).or_else(|| tags.get(key)).map(String::as_str);
     filters.iter().all(|filter| filter.matches_all(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_misses_an_ephemeral_host_only_if_the_last_one_crashed() {
+        use PeerState::{Left, Lost};
+        let (web, secs) = ("web".parse::<ServiceName>().unwrap(), Duration::from_secs);
+        let lease = Some(secs(100));
+        for (has_instance, hosts, expected) in [
+            (false, vec![(Lost, 5, lease)], vec![5]),
+            (false, vec![(Left, 9, lease), (Lost, 5, lease), (Lost, 20, lease)], vec![5]),
+            (false, vec![(Left, 5, None)], vec![5]),
+            (false, vec![(Left, 5, lease)], vec![]),
+            (false, vec![(Lost, 9, lease), (Left, 5, lease)], vec![]),
+            (false, vec![(Lost, 50, lease)], vec![]),
+            (true, vec![(Lost, 5, lease), (Left, 9, None)], vec![0]),
+        ] {
+            let mut instances = Vec::from_iter(has_instance.then(|| (web.clone(), 0)));
+            let departed = hosts.iter().map(|&(state, age, churn)| {
+                ((web.clone(), age), DepartedHost::new(state, secs(age), churn).unwrap())
+            });
+            add_last_hosts(&mut instances, departed, |it| &it.0);
+            assert_eq!(Vec::from_iter(instances.iter().map(|it| it.1)), expected, "{hosts:?}");
+        }
+        assert!(DepartedHost::new(Lost, secs(5), None).is_none(), "a permanent host is missing");
+    }
 }

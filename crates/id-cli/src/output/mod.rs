@@ -123,14 +123,24 @@ impl<W: Write> Printer<W> {
 
     /// Returns a note on the gone peers that [`Self::finish`] only counts.
     pub(crate) fn hidden_note(&self, document: &Document) -> Option<String> {
-        let n_gone = document.gone().len();
         let is_plain = matches!(self.how, PrintMode::AtEnd(Format::Table, _))
             && self.detail == Detail::Usual
-            && self.only == PeerFilter::default();
+            && self.only.status.is_empty();
+        if !is_plain {
+            return None;
+        }
+        if document.header.network.private {
+            let churn = document.gone().iter().filter(|it| it.churn.is_some());
+            return match churn.filter(|it| self.only.is_of(it)).count() {
+                0 => None,
+                1 => Some("1 ephemeral member has come and gone; -v lists it".to_owned()),
+                n => Some(format!("{n} ephemeral members have come and gone; -v lists them")),
+            };
+        }
+        let n_gone = document.gone().len();
         // The peers that an incomplete list misses may well be running.
-        (is_plain
+        (self.only == PeerFilter::default()
             && document.crawl.complete
-            && !document.header.network.private
             && n_gone > MAX_GONE_STRANGERS)
             .then(|| format!("{n_gone} nodes have come and gone; -v lists them"))
     }
@@ -140,8 +150,8 @@ impl<W: Write> Printer<W> {
         let hides_gone = self.hidden_note(document).is_some();
         let some = (self.only != PeerFilter::default() || hides_gone).then(|| {
             let mut some = self.select(document);
-            if hides_gone {
-                some.gone = Some(Vec::new());
+            if hides_gone && let Some(gone) = &mut some.gone {
+                gone.retain(|it| document.header.network.private && it.churn.is_none());
             }
             some
         });

@@ -13,7 +13,7 @@ use id_client::{
         IntroducersReport, SignedAnnouncement, StatusReport, iroh_base::PublicKey, tag_list,
     },
 };
-use id_discovery::Standing;
+use id_discovery::{Standing, StandingState};
 use id_render::{
     Tool, json,
     model::{FORMAT_VERSION, NetworkInfo, addr_text, generated_at, thousandths},
@@ -341,7 +341,8 @@ impl Status {
     }
 
     fn lines(&self) -> Vec<(&'static str, String)> {
-        let isolated = if self.isolated { "; isolated" } else { "" };
+        let is_alone = self.standing.as_ref().is_some_and(|it| it.state == StandingState::Alone);
+        let isolated = if self.isolated && !is_alone { "; isolated" } else { "" };
         let mut lines = vec![
             ("uptime", text::short_duration(self.uptime_secs)),
             ("peers", format!("{}{isolated}", self.table_size)),

@@ -47,6 +47,33 @@ fn announcement(seed: u8, tags: &str) -> SignedAnnouncement {
     .unwrap()
 }
 
+#[test]
+fn plain_table_only_counts_departed_ephemeral_members() {
+    let gone = [(1, "role=ci"), (2, "role=ci"), (3, "role=web"), (4, "role=ci")];
+    let gone = gone.map(|(seed, tags)| (announcement(seed, tags), PeerState::Lost));
+    let mut document = collect(&gone, SourceKind::Gossip);
+    document.header.network.private = true;
+    document.mark_churn(|_, name, _| (name != Some("host-4")).then_some(Duration::MAX));
+    let by_tag = PeerFilter { tags: vec!["role=ci".parse().unwrap()], ..PeerFilter::default() };
+    let by_status = PeerFilter { status: vec![Only::Lost], ..PeerFilter::default() };
+    for (format, only, detail, n_counted, n_listed) in [
+        (Format::Table, PeerFilter::default(), Detail::Usual, Some(3), 1),
+        (Format::Table, by_tag, Detail::Usual, Some(2), 1),
+        (Format::Table, by_status, Detail::Usual, None, 4),
+        (Format::Table, PeerFilter::default(), Detail::All, None, 4),
+        (Format::Json, PeerFilter::default(), Detail::Usual, None, 4),
+    ] {
+        let mut out = Vec::new();
+        let printer = Printer::start(&mut out, format, only, detail, &document.header).unwrap();
+        let note =
+            n_counted.map(|n| format!("{n} ephemeral members have come and gone; -v lists them"));
+        assert_eq!(printer.hidden_note(&document), note);
+        printer.finish(&document).unwrap();
+        let out = String::from_utf8(out).unwrap();
+        assert!(out.contains("host-4") && out.matches("host-").count() == n_listed, "{out}");
+    }
+}
+
 /// Returns what a source collects. A crawl cannot dial every second peer.
 fn collect(table: &[(SignedAnnouncement, PeerState)], source: SourceKind) -> Document {
     let (mut stated, mut entries) = (Vec::new(), Vec::new());

@@ -183,6 +183,7 @@ pub(in crate::http) fn listing_of(node: &ServerState, view: &View) -> Document {
     if let Some(roster) = responder.roster() {
         let now = responder.clock.now().unix.as_secs();
         document.mark_unlisted(|id| roster.member(id, now).is_some());
+        document.mark_churn(|id, name, state| roster.churn(id, name, state));
     }
     if let Some(doubt) = responder.doubt(view) {
         document.distrust(doubt.state);

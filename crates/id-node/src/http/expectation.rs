@@ -26,8 +26,8 @@ impl<'a> Expectation<'a> {
         }
     }
 
-    /// Returns the members that are neither present nor among the `gone` peers. The node has
-    /// forgotten them, never met them, or seen them leave longer ago than it lists peers.
+    /// Returns the permanent members that are neither present nor among the `gone` peers. The node
+    /// has forgotten them, never met them, or seen them leave longer ago than it lists peers.
     pub(super) fn absent<'b>(
         self,
         view: &View,
@@ -40,11 +40,9 @@ impl<'a> Expectation<'a> {
         let is_listed = |id: &PublicKey| {
             *id == view.own.node_id || view.entry(id).is_some() || listed.contains(id)
         };
-        for (id, member) in roster.members(now).filter(|(id, _)| !is_listed(id)) {
+        let permanent = roster.members(now).filter(|(_, member)| member.expires.is_none());
+        for (id, member) in permanent.filter(|(id, _)| !is_listed(id)) {
             let has_left = view.is_excused(id);
-            if has_left && member.expires.is_some() {
-                continue;
-            }
             // Services are listed only for as long as their host is.
             let tags = view.last_announcement(id).into_iter().flat_map(|it| it.tags());
             let tags = tags.filter(|(key, _)| !key.starts_with("svc.") && !key.starts_with("id."));
@@ -74,9 +72,10 @@ impl<'a> Expectation<'a> {
         }
     }
 
-    /// Returns whether the absence of `peer` is a fault.
+    /// Returns whether it is a fault that `peer`, which may still be listed, is not up.
     pub(super) fn is_fault(self, peer: &Row) -> bool {
-        let has_vanished = !matches!(self, Self::Public) && peer.is_missing();
+        let is_silent = !peer.is_gone() && peer.churn.is_none();
+        let has_vanished = !matches!(self, Self::Public) && (is_silent || peer.is_missing());
         (has_vanished || self.is_permanent(peer)) && !peer.is_intermittent()
     }
 

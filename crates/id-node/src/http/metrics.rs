@@ -21,6 +21,7 @@ use axum::{
 use id_discovery::{
     StandingState,
     daemon::{
+        Roster,
         membership::{Refusal, RemovalReason, Stats, View},
         n_tasks, stated,
     },
@@ -77,6 +78,8 @@ struct IdMetrics {
     table_capacity: Gauge,
     /// Remembered peers that are gone, by state
     gone_peers: Family<ByState, Gauge>,
+    /// The lost peers that are ephemeral members, and so are not missing
+    lost_ephemeral_members: Gauge,
     /// Peers that the node considers reachable
     reachable_peers: Gauge,
     /// Neighbours in the gossip topic
@@ -175,12 +178,7 @@ impl IdMetrics {
         for (state, n) in [("heard", bootstrap.heard), ("unheard", bootstrap.unheard)] {
             metrics.bootstrap_peers.get_or_create(&ByState { state }).set(signed(n));
         }
-        let gone: Vec<_> = stated(&view, Duration::ZERO).map(|peer| peer.state).collect();
-        for state in [PeerState::OutOfReach, PeerState::Lost, PeerState::Left] {
-            let n = gone.iter().filter(|it| **it == state).count();
-            let state = ByState { state: state.as_str() };
-            metrics.gone_peers.get_or_create(&state).set(signed(n as u64));
-        }
+        metrics.record_gone(&view, node.responder().roster().as_ref());
         let current = node.responder().standing().state;
         for state in StandingState::ALL {
             let gauge = metrics.standing.get_or_create(&ByState { state: state.as_str() });
@@ -210,6 +208,21 @@ impl IdMetrics {
         }
         self.duplicate_identity.set(view.duplicate().is_some().into());
         self.isolated.set(view.isolated.into());
+    }
+
+    fn record_gone(&self, view: &View, roster: Option<&Roster>) {
+        let gone: Vec<_> = stated(view, Duration::ZERO).collect();
+        for state in [PeerState::OutOfReach, PeerState::Lost, PeerState::Left] {
+            let n = gone.iter().filter(|it| it.state == state).count();
+            let state = ByState { state: state.as_str() };
+            self.gone_peers.get_or_create(&state).set(signed(n as u64));
+        }
+        let lost = gone.iter().filter(|it| it.state == PeerState::Lost);
+        let churn = lost.filter_map(|it| {
+            let peer = &it.entry.announcement;
+            roster?.churn(&peer.node_id, peer.name.as_deref(), it.state)
+        });
+        self.lost_ephemeral_members.set(signed(churn.count() as u64));
     }
 
     fn record_stats(&self, stats: &Stats) {

@@ -23,7 +23,7 @@ use axum::{
 use futures::{StreamExt, stream};
 use id_discovery::{
     DataDir,
-    daemon::{membership::View, stated},
+    daemon::{Roster, membership::View, stated},
 };
 use id_proto::{PeerState, SignedAnnouncement};
 use serde::Serialize;
@@ -91,7 +91,7 @@ impl Targets {
         let (view, now) = (responder.view.borrow().clone(), responder.clock.now().mono);
         let due = {
             let mut book = lock(&self.shared.book);
-            let peers = peers(&view, now);
+            let peers = peers(&view, responder.roster().as_ref(), now);
             book.retain(peers.iter().map(|(it, _)| it.node_id), now);
             let live = peers.iter().filter(|(_, state)| state.is_present());
             live.filter_map(|(it, _)| book.begin_check(it.node_id, Listener::of(it)?, now))
@@ -168,16 +168,23 @@ pub(super) async fn targets(State(node): State<Arc<ServerState>>) -> Response {
 }
 
 /// Returns this node, the live peers, and the missing ones, which Prometheus should report as down.
-/// Peers that left, or were replaced or revoked, are omitted.
-fn peers(view: &View, now: Duration) -> Vec<(SignedAnnouncement, PeerState)> {
+/// Peers that left, or were replaced or revoked, are omitted, and so are lost ephemeral members.
+fn peers(
+    view: &View,
+    roster: Option<&Roster>,
+    now: Duration,
+) -> Vec<(SignedAnnouncement, PeerState)> {
     // Skip peers whose large tags are still being fetched. Labels that appear later would start a
     // second time series.
     let live = view.visible().map(|entry| &entry.announcement).chain([&view.own]);
     let live = live.map(|it| (it.clone(), PeerState::Here));
     let undecided: BTreeSet<_> = view.undecided(now).collect();
-    let missing = stated(view, now).filter(|it| it.state.is_missing()).map(|it| {
-        let is_undecided = undecided.contains(&it.entry.announcement.node_id);
-        (it.entry.announcement, if is_undecided { PeerState::OutOfReach } else { it.state })
+    let missing = stated(view, now).filter(|it| it.state.is_missing()).filter_map(|it| {
+        let peer = it.entry.announcement;
+        let state =
+            if undecided.contains(&peer.node_id) { PeerState::OutOfReach } else { it.state };
+        let churn = roster.and_then(|it| it.churn(&peer.node_id, peer.name.as_deref(), state));
+        churn.is_none().then_some((peer, state))
     });
     let awaited = view.awaited().map(|it| (it.clone(), PeerState::OutOfReach));
     live.chain(missing).chain(awaited).collect()
@@ -186,7 +193,7 @@ fn peers(view: &View, now: Duration) -> Vec<(SignedAnnouncement, PeerState)> {
 fn all(node: &ServerState) -> Vec<Target> {
     let responder = node.responder();
     let view = responder.view.borrow().clone();
-    let peers = peers(&view, responder.clock.now().mono);
+    let peers = peers(&view, responder.roster().as_ref(), responder.clock.now().mono);
     let book = lock(&node.targets.shared.book);
     peers.iter().filter_map(|(it, state)| target(it, book.addr(&it.node_id), *state)).collect()
 }

@@ -7,11 +7,15 @@ use id_client::{
     AddressPolicy, Client, FailKind,
     id_proto::{PeerState, SignedAnnouncement, iroh_base::EndpointAddr},
 };
-use id_discovery::{Hubs, daemon::endpoint::EndpointOptions};
+use id_discovery::{
+    Hubs,
+    daemon::{data_dir, endpoint::EndpointOptions},
+};
 use tokio::time::timeout;
 
 use super::{CLOSE_TIMEOUT, DoctorRun, peers::PEER_TIMEOUT};
 use crate::{
+    clock::unix_now,
     doctor::facts::{Dial, Listed},
     relays::Relays,
 };
@@ -71,15 +75,20 @@ async fn outcome(client: &Client, policy: &AddressPolicy, announced: EndpointAdd
     }
 }
 
-/// Returns the node's live peers, and the names of its lost ones.
+/// Returns the node's live peers, and the names of its lost ones, other than ephemeral members.
 async fn live(
     run: &DoctorRun,
     node: &EndpointAddr,
 ) -> Option<(Vec<SignedAnnouncement>, Vec<String>)> {
     let session = run.client.connect(node.clone()).await.ok()?;
     let absent = session.states().await.ok()?;
-    let lost =
-        absent.iter().filter(|it| it.state == PeerState::Lost).map(|it| &it.entry.announcement);
+    let roster = run.settings.data_dir.as_deref().and_then(|dir| data_dir::roster(dir, unix_now()));
+    let is_missing = |peer: &&SignedAnnouncement| {
+        let name = peer.name.as_deref();
+        roster.as_ref().and_then(|it| it.churn(&peer.node_id, name, PeerState::Lost)).is_none()
+    };
+    let lost = absent.iter().filter(|it| it.state == PeerState::Lost);
+    let lost = lost.map(|it| &it.entry.announcement).filter(is_missing);
     let lost = lost.map(|it| it.name.clone().unwrap_or_else(|| it.node_id.fmt_short().to_string()));
     let mut lost: Vec<_> = lost.collect();
     lost.sort();

@@ -2,7 +2,7 @@
 
 use id_discovery::{Standing, StandingState};
 use id_proto::services::Health;
-use id_render::{Row, sanitize};
+use id_render::sanitize;
 use maud::{Html, html};
 
 use super::{
@@ -12,7 +12,6 @@ use super::{
     rows,
     services::{Service, mark},
 };
-use crate::http::expectation::Expectation;
 
 /// Machines and services that are named; the rest is counted. Origin: a line of 1,280 pixels.
 const N_NAMED: usize = 5;
@@ -40,14 +39,12 @@ pub(super) struct Trouble<'a> {
 impl<'a> Trouble<'a> {
     pub(super) fn of(cx: &Context<'a>) -> Self {
         let Context { document, expectation, .. } = *cx;
-        let gone = document.gone().iter().filter(|it| expectation.is_fault(it));
-        let is_expected =
-            |peer: &&Row| !matches!(expectation, Expectation::Public) && !peer.is_intermittent();
-        let silent = document.peers.iter().filter(|it| !it.is_up()).filter(is_expected);
+        let silent = document.peers.iter().filter(|it| !it.is_up());
+        let missing = document.gone().iter().chain(silent).filter(|it| expectation.is_fault(it));
         let (up, services): (Vec<_>, _) =
             cx.services.all().iter().partition(|it| it.worst() == Health::Up);
         let is_well = matches!(cx.standing.state, StandingState::Member | StandingState::Alone);
-        let mut machines: Vec<_> = gone.chain(silent).map(Machine::of).collect();
+        let mut machines: Vec<_> = missing.map(Machine::of).collect();
         let is_cut_off =
             matches!(cx.standing.state, StandingState::Isolated | StandingState::Revoked)
                 || machines.iter().any(|it| it.kind == Kind::OutOfReach);

@@ -41,7 +41,7 @@ pub(super) enum Kind {
     OutOfReach,
     /// Gone without a known reason, as after a crash.
     Missing,
-    /// Gone for a reason, such as a leave or a revocation.
+    /// Gone for a reason, such as a leave, a revocation or the churn of ephemeral members.
     Left,
 }
 

@@ -44,20 +44,22 @@ impl<'a> Matches<'a> {
         }
         let gone = document.gone().iter();
         let mut gone: Vec<_> = gone.filter(|peer| is_all || finds(Machine::of(peer))).collect();
-        // Graceful departures are least interesting, and come last. The times at which peers went
-        // out of reach differ only by chance.
+        // Graceful departures and churn are least interesting, and come last. The times at which
+        // peers went out of reach differ only by chance.
         let age = |it: &Row| match it.state() {
             Some(PeerState::OutOfReach) => 0.0,
             _ => it.gone_secs.unwrap_or_default(),
         };
-        let has_left = |it: &Row| it.state() == Some(PeerState::Left);
+        let rank = |it: &Row| (it.churn.is_some(), it.state() == Some(PeerState::Left));
         gone.sort_by(|a, b| {
-            let by_state = has_left(a).cmp(&has_left(b));
+            let by_state = rank(a).cmp(&rank(b));
             by_state.then(age(a).total_cmp(&age(b))).then_with(|| a.name.cmp(&b.name))
         });
-        // Strangers that have come and gone are only counted, unless the reader asks for them.
+        // Strangers and ephemeral members that have come and gone are only counted, unless the
+        // reader asks for them.
         let are_strangers = is_all && matches!(cx.expectation, Expectation::Public);
-        let gone_limit = if are_strangers { 0 } else { N_GONE };
+        let n_named = gone.iter().filter(|it| !is_all || it.churn.is_none()).count();
+        let gone_limit = if are_strangers { 0 } else { n_named.min(N_GONE) };
         let is_gone_first = !are_strangers
             && (gone.first().is_some_and(|it| it.is_missing())
                 || !present.first().is_some_and(|it| is_failing(it)));

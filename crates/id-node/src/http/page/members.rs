@@ -16,7 +16,7 @@ use maud::{Html, html};
 use super::{
     Context, MAX_ROWS,
     health::with_code,
-    machine::{Kind, Machine},
+    machine::{GONE, Kind, Machine},
     rows::{self, UNKNOWN},
 };
 
@@ -87,7 +87,7 @@ impl Members {
             let status = match (kind, machines.get(&*node_id)) {
                 (None, _) => (Kind::Left, "expired".to_owned()),
                 (_, Some(machine)) => (machine.kind, machine.status.to_string()),
-                (_, None) => (Kind::Left, "left".to_owned()),
+                (_, None) => (Kind::Left, GONE.to_owned()),
             };
             let kind = kind.or(Some("ephemeral"));
             Row { node_id, name: member.name.as_deref(), kind, status, expires: member.expires }

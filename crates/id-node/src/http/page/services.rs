@@ -52,10 +52,12 @@ impl<'a> Services<'a> {
             })
         };
         let unmarked = |offers: Vec<Offer>| offers.into_iter().map(|it| (it, false)).collect();
-        let left = document.gone().iter().flat_map(|it| on(it, unmarked(it.left_services())));
+        let departed = document.gone().iter().filter_map(|it| Some((it, it.last_services()?)));
+        let departed = departed
+            .flat_map(|(it, (offers, host))| on(it, unmarked(offers)).map(move |it| (it, host)));
         let hosts = document.peers.iter().chain(document.gone());
         let mut all = hosts.flat_map(|it| on(it, services_of(it))).collect();
-        add_last_hosts(&mut all, left, |it| &it.0);
+        add_last_hosts(&mut all, departed, |it| &it.0);
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
         for (name, instance) in all {
             by_name.entry(name).or_default().push(instance);

@@ -381,6 +381,37 @@ fn intermittent_machine_and_its_services_are_not_missed() {
 }
 
 #[test]
+fn ephemeral_member_is_missed_only_by_its_service_after_a_crash() {
+    for (state, line) in
+        [("left", "All is well: 1 machine up."), ("lost", "1 service down: ○ web 0/1 up. ")]
+    {
+        let mut document = with_gone_host(state);
+        document.mark_churn(|_, _, _| Some(std::time::Duration::from_secs(86_400)));
+        let services = &Services::of(&document);
+        let page = |query| {
+            part(&Context { services, query: parse(query), ..context(&document) }).into_string()
+        };
+        let html = page("");
+        assert_eq!(health(&html), line);
+        assert!(html.contains("all 1 that are gone") && !html.contains("id=\"gone\""), "{html}");
+        let all = page("gone=all");
+        assert!(all.contains("attic") && !all.contains("status gone"), "{all}");
+    }
+}
+
+#[test]
+fn suspect_is_missing_unless_it_is_ephemeral() {
+    for (churn, is_well) in [(None, false), (Some(std::time::Duration::MAX), true)] {
+        let mut document = crowd(2);
+        document.gone = Some(Vec::new());
+        let (state, status) = (Some(Some(PeerState::Suspected)), Default::default());
+        document.peers[1] = Row { state, status, churn, ..document.peers[1].clone() };
+        let line = health(&part(&context(&document)).into_string());
+        assert_eq!(line.starts_with("All is well"), is_well, "{line}");
+    }
+}
+
+#[test]
 fn gone_strangers_are_only_counted() {
     let document = samples::detailed(crowd(2));
     let cx = Context { expectation: Expectation::Public, ..context(&document) };
