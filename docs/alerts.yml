@@ -60,7 +60,10 @@ groups:
           summary: "{{ $labels.instance }} restarts repeatedly"
           description: "More than three starts in half an hour. Its log says how each run ended."
       - alert: IdNodeLosesPeers
-        expr: sum by (instance) (id_table_peers) < 0.5 * sum by (instance) (id_table_peers offset 1h) unless sum by (instance) (id_gone_peers{state!="left"}) == 0
+        expr: >-
+          sum by (instance) (id_table_peers) < 0.5 * sum by (instance) (id_table_peers offset 1h)
+          unless sum by (instance) (id_gone_peers{state!="left"}) == 0
+          unless sum by (instance) (id_gone_peers{state!="left"}) == sum by (instance) (id_lost_ephemeral_members)
         for: 10m
         labels:
           severity: warn
@@ -91,8 +94,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} and its peers don't agree on the time"
           description: "Compare its clock with others: `timedatectl`, or `date -u` on both."
+      # A crashed peer fails about one probe, which is no fault among ephemeral members.
       - alert: IdNodeProbesFail
-        expr: sum by (instance) (rate(id_probes_total{outcome="failed"}[15m])) > 4 * sum by (instance) (rate(id_probes_total{outcome="answered"}[15m])) and sum by (instance) (rate(id_probes_total{outcome="failed"}[15m])) > 0.05
+        expr: >-
+          sum by (instance) (rate(id_probes_total{outcome="failed"}[15m])) > 4 * sum by (instance) (rate(id_probes_total{outcome="answered"}[15m]))
+          and sum by (instance) (rate(id_probes_total{outcome="failed"}[15m])) > 0.05
+          unless (
+            sum by (instance) (rate(id_probes_total{outcome="failed"}[15m])) <= 2 * sum by (instance) (rate(id_peers_removed_total{reason="suspected"}[15m]))
+            and sum by (instance) (max_over_time(id_lost_ephemeral_members[15m])) > 0
+          )
         for: 15m
         labels:
           severity: warn

@@ -159,3 +159,84 @@ tests:
           - { labels: '{alertname="IdNodeDown", alertstate="pending"}', value: 1 }
           - { labels: '{alertname="IdNodeIsolated", alertstate="pending"}', value: 1 }
           - { labels: '{alertname="IdServiceDown", alertstate="pending"}', value: 1 }
+
+  # Each minute, ten ephemeral workers stop and five crash. After 90 minutes the last one stops. No alert is even pending.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="id-node", instance="scheduler"}', values: '1x200' }
+      - { series: 'id_isolated{job="id-node", instance="scheduler"}', values: '0x90 1x109' }
+      - { series: 'id_standing{job="id-node", instance="scheduler", state="member"}', values: '1x90 0x109' }
+      - { series: 'id_standing{job="id-node", instance="scheduler", state="alone"}', values: '0x90 1x109' }
+      - { series: 'id_table_peers{job="id-node", instance="scheduler", state="verified"}', values: '40x90 0x109' }
+      - { series: 'id_gone_peers{job="id-node", instance="scheduler", state="left"}', values: '0+10x90 900x109' }
+      - { series: 'id_gone_peers{job="id-node", instance="scheduler", state="lost"}', values: '0+5x90 450x109' }
+      - { series: 'id_gone_peers{job="id-node", instance="scheduler", state="out_of_reach"}', values: '0x200' }
+      - { series: 'id_lost_ephemeral_members{job="id-node", instance="scheduler"}', values: '0+5x90 450x109' }
+      - { series: 'id_probes_total{job="id-node", instance="scheduler", outcome="failed"}', values: '0+5x90 450x109' }
+      - { series: 'id_probes_total{job="id-node", instance="scheduler", outcome="answered"}', values: '0+1x90 90x109' }
+      - { series: 'id_peers_removed_total{job="id-node", instance="scheduler", reason="suspected"}', values: '0+5x90 450x109' }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS[200m])
+        eval_time: 199m
+        exp_samples: []
+
+  # The same fleet, but the scheduler's line is cut after 90 minutes.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="id-node", instance="scheduler"}', values: '1x200' }
+      - { series: 'id_isolated{job="id-node", instance="scheduler"}', values: '0x90 1x109' }
+      - { series: 'id_standing{job="id-node", instance="scheduler", state="member"}', values: '1x90 0x109' }
+      - { series: 'id_standing{job="id-node", instance="scheduler", state="alone"}', values: '0x200' }
+      - { series: 'id_table_peers{job="id-node", instance="scheduler", state="verified"}', values: '40x90 0x109' }
+      - { series: 'id_gone_peers{job="id-node", instance="scheduler", state="left"}', values: '0+10x90 900x109' }
+      - { series: 'id_gone_peers{job="id-node", instance="scheduler", state="lost"}', values: '0+5x90 450x109' }
+      - { series: 'id_gone_peers{job="id-node", instance="scheduler", state="out_of_reach"}', values: '0x90 40x109' }
+      - { series: 'id_lost_ephemeral_members{job="id-node", instance="scheduler"}', values: '0+5x90 450x109' }
+      - { series: 'id_probes_total{job="id-node", instance="scheduler", outcome="failed"}', values: '0+5x90 450x109' }
+      - { series: 'id_probes_total{job="id-node", instance="scheduler", outcome="answered"}', values: '0+1x90 90x109' }
+      - { series: 'id_peers_removed_total{job="id-node", instance="scheduler", reason="suspected"}', values: '0+5x90 450x109' }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 95m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 96m
+        exp_samples: [{ labels: '{alertname="IdNodeIsolated"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 101m
+        exp_samples: [{ labels: '{alertname="IdNodeIsolated"}', value: 1 }, { labels: '{alertname="IdNodeLosesPeers"}', value: 1 }]
+
+  # The fleet keeps running. After 90 minutes a permanent member crashes, and so does the last host of a service. From 120 minutes on, live peers fail their probes too.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="id-node", instance="scheduler"}', values: '1x200' }
+      - { series: 'id_isolated{job="id-node", instance="scheduler"}', values: '0x200' }
+      - { series: 'id_standing{job="id-node", instance="scheduler", state="member"}', values: '1x200' }
+      - { series: 'id_standing{job="id-node", instance="scheduler", state="alone"}', values: '0x200' }
+      - { series: 'id_table_peers{job="id-node", instance="scheduler", state="verified"}', values: '40x200' }
+      - { series: 'id_gone_peers{job="id-node", instance="scheduler", state="left"}', values: '0+10x90 900x109' }
+      - { series: 'id_gone_peers{job="id-node", instance="scheduler", state="lost"}', values: '0+5x90 451x109' }
+      - { series: 'id_gone_peers{job="id-node", instance="scheduler", state="out_of_reach"}', values: '0x200' }
+      - { series: 'id_lost_ephemeral_members{job="id-node", instance="scheduler"}', values: '0+5x90 450x109' }
+      - { series: 'id_probes_total{job="id-node", instance="scheduler", outcome="failed"}', values: '0+5x90 450x29 450+30x79' }
+      - { series: 'id_probes_total{job="id-node", instance="scheduler", outcome="answered"}', values: '0+1x90 90x109' }
+      - { series: 'id_peers_removed_total{job="id-node", instance="scheduler", reason="suspected"}', values: '0+5x90 450x109' }
+      - { series: 'id_member_missing{job="id-node", instance="scheduler", member="db", state="lost"}', values: '_x91 1x109' }
+      - { series: 'id_service_instances{job="id-node", instance="scheduler", service="job", state="up"}', values: '1x90 0x109' }
+      - { series: 'id_service_instances{job="id-node", instance="scheduler", service="job", state="unreachable"}', values: '0x90 1x109' }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 95m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 96m
+        exp_samples: [{ labels: '{alertname="IdServiceDown"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 100m
+        exp_samples: [{ labels: '{alertname="IdServiceDown"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 101m
+        exp_samples: [{ labels: '{alertname="IdMemberMissing"}', value: 1 }, { labels: '{alertname="IdServiceDown"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 145m
+        exp_samples: [{ labels: '{alertname="IdMemberMissing"}', value: 1 }, { labels: '{alertname="IdNodeProbesFail"}', value: 1 }, { labels: '{alertname="IdServiceDown"}', value: 1 }]
