@@ -1,5 +1,7 @@
 //! Outages that only the hub's metrics show to Prometheus, and what the hub's page says of them.
 
+pub(super) mod fleet;
+
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
