@@ -303,6 +303,8 @@ const SINGLE: &[Scenario] = &[
     s(Release, "exclude-restored",             4,  NONE,          &|it| revocation::restored(it, SharedSecret), "the same without a roster"),
     s(Ci,      "prometheus",                   7,  within(10),    &monitoring::prometheus,            "Prometheus finds six nodes by /targets, and a seventh that joins"),
     s(Ci,      "prometheus-silence",           5,  NONE,          &silence::means_health,             "a rolling reboot pages nobody; a member that stays off and a service behind NAT raise alerts"),
+    s(Ci,      "fleet-empties",                4,  NONE,          &silence::fleet::empties,           "a worker crashes and the last one stops: no fault, also after a restart; a crash of the last instance or worker is one"),
+    alone(Release, "prometheus-fleet",         12, NONE,          &|it| silence::fleet::is_silent(it, 200), "200 workers come and go, a third by crashing: no alert, but for a permanent member's crash and a cut line"),
     s(Release, "prometheus-alerts",            8,  NONE,          &alerts::through_changes,           "the manual's Prometheus and rules, one crash, then restarts, new addresses and a new secret: alerts that are false or end"),
     s(Ci,      "doctor-causes",                6,  diagnoses::BOUND, &diagnoses::all,                    "one of six machines has a fault, of five causes in three ways each: doctor names the cause"),
     s(Release, "doctor-no-dns",                2,  doctor::BOUND, &doctor::no_dns,                    "no resolver answers: doctor names it"),

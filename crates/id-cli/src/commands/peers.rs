@@ -79,6 +79,7 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
         let now = unix_now();
         if is_table {
             outcome.document.mark_unlisted(|id| roster.member(id, now).is_some());
+            outcome.document.mark_churn(|id, name, state| roster.churn(id, name, state));
         }
         let named =
             outcome.document.peers.iter().filter_map(|it| Some((&it.node_id, it.name.as_ref()?)));

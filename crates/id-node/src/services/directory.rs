@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_discovery::daemon::{Entitlements, Responder, membership::View, stated};
+use id_discovery::daemon::{Entitlements, Responder, Roster, membership::View, stated};
 use id_proto::{
     PeerState, SignedAnnouncement,
     iroh_base::PublicKey,
@@ -11,7 +11,7 @@ use id_proto::{
         wire::{Instance, Refusal},
     },
 };
-use id_render::{add_last_hosts, is_intermittent};
+use id_render::{DepartedHost, add_last_hosts, is_intermittent};
 
 use super::access::{self, Identity, is_same};
 
@@ -19,6 +19,7 @@ use super::access::{self, Identity, is_same};
 pub(super) struct Directory {
     pub(super) view: Arc<View>,
     entitlements: Entitlements,
+    roster: Option<Roster>,
     mono: Duration,
     unix: u64,
 }
@@ -27,7 +28,8 @@ impl Directory {
     pub(super) fn of(responder: &Responder) -> Self {
         let (view, now) = (responder.view.borrow().clone(), responder.clock.now());
         let entitlements = responder.entitlements(&view);
-        Self { view, entitlements, mono: now.mono, unix: now.unix.as_secs() }
+        let roster = responder.roster();
+        Self { view, entitlements, roster, mono: now.mono, unix: now.unix.as_secs() }
     }
 
     /// Returns this node and the live peers.
@@ -143,25 +145,34 @@ impl Directory {
     }
 
     /// Returns the services of live members, each with the state of its host. The services of missing
-    /// members and of unlisted nodes are included as unreachable, and so is a service whose hosts
-    /// have all left.
+    /// members and of unlisted nodes are included as unreachable, and so are the last hosts of a
+    /// service that is down.
     pub(super) fn offers(&self) -> Vec<(PublicKey, Offer, PeerState)> {
         let offers = |it: &SignedAnnouncement, host: PeerState| {
             let (node, offers) = (it.node_id, Offer::all(&it.tags()).into_iter());
             offers.map(move |it| (node, Offer { health: it.health.on_host(host), ..it }, host))
         };
-        let gone = |is_wanted: fn(PeerState) -> bool| {
-            let gone = stated(&self.view, self.mono).filter(move |it| is_wanted(it.state));
-            let gone = gone.filter(|it| !is_intermittent(|key| it.entry.announcement.tag(key)));
-            gone.flat_map(move |it| offers(&it.entry.announcement, it.state))
-        };
+        let (mut missing, mut departed) = (Vec::new(), Vec::new());
+        for gone in stated(&self.view, self.mono) {
+            let (peer, state) = (&gone.entry.announcement, gone.state);
+            if is_intermittent(|key| peer.tag(key)) {
+                continue;
+            }
+            let roster = self.roster.as_ref();
+            let churn = roster.and_then(|it| it.churn(&peer.node_id, peer.name.as_deref(), state));
+            match DepartedHost::new(state, gone.gone_for, churn) {
+                Some(host) => departed.extend(offers(peer, state).map(|it| (it, host))),
+                None if state.is_missing() => missing.extend(offers(peer, state)),
+                None => {}
+            }
+        }
         let live = self.live().flat_map(move |it| offers(it, PeerState::Here));
         let live = live.map(|(node, offer, host)| {
             let health = if self.is_unlisted(node) { Health::Unreachable } else { offer.health };
             (node, Offer { health, ..offer }, host)
         });
-        let mut all = live.chain(gone(PeerState::is_missing)).collect();
-        add_last_hosts(&mut all, gone(|it| it == PeerState::Left), |it| &it.1.name);
+        let mut all = live.chain(missing).collect();
+        add_last_hosts(&mut all, departed, |it| &it.1.name);
         all
     }
 
