@@ -1,8 +1,10 @@
 //! Services: named TCP ports that members of a private network offer to each other.
 //!
-//! A node announces each [`Offer`] as two tags, such as `svc.web=up` and `svc.web.port=8080`.
+//! A node announces each [`Offer`] as two tags, such as `svc.web=up` and `svc.web.port=8080`. An
+//! optional third tag has its [`IpVersions`].
 
 pub mod frame;
+mod ip_versions;
 pub mod unchecked;
 pub mod wire;
 
@@ -11,6 +13,7 @@ use std::{fmt, str::FromStr};
 use iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
+pub use self::ip_versions::IpVersions;
 use crate::PeerState;
 
 const TAG_PREFIX: &str = "svc.";
@@ -158,7 +161,9 @@ impl Offer {
 
 /// Returns whether `key` is one of the tags that announce the `offers`.
 pub fn is_offer_tag(key: &str, offers: &[Offer]) -> bool {
-    let name = key.strip_prefix(TAG_PREFIX).map(|it| it.strip_suffix(".port").unwrap_or(it));
+    let name = key.strip_prefix(TAG_PREFIX).map(|it| {
+        it.strip_suffix(".port").or(it.strip_suffix(ip_versions::TAG_SUFFIX)).unwrap_or(it)
+    });
     offers.iter().any(|it| key == unchecked::TAG || Some(&*it.name.0) == name)
 }
 

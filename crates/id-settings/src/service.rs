@@ -20,6 +20,9 @@ const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duratio
 /// Origin: twice Kubernetes' default.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
+/// The default of `fall` and `rise`. Origin: the fewest results that outvote a single odd one.
+pub const DEFAULT_THRESHOLD: u8 = 2;
+const THRESHOLDS: RangeInclusive<u8> = 1..=100;
 
 /// The settings of a node's services. All of them reload.
 #[derive(Debug, Clone, Default)]
@@ -41,6 +44,10 @@ pub struct Spec {
     pub http: HttpOptions,
     pub interval: Duration,
     pub timeout: Duration,
+    /// The number of failed checks in a row that make the service failing.
+    pub fall: u8,
+    /// The number of passed checks in a row that make it up again.
+    pub rise: u8,
     /// Empty for the roster's members, or for all holders of the secret if there is no roster.
     pub allow: Vec<Principal>,
     pub is_forwarded: bool,
@@ -114,6 +121,8 @@ impl Spec {
                 let time = crate::duration::parse(time).filter(|it| TIMEOUTS.contains(it));
                 self.timeout = time.context("timeout: expected 100ms to 1m, such as 5s")?;
             }
+            ("fall", n) => self.fall = parse_threshold(n).context("fall: expected 1 to 100")?,
+            ("rise", n) => self.rise = parse_threshold(n).context("rise: expected 1 to 100")?,
             ("status", range) => {
                 let expected = "status: expected a code or a range, such as 401 or 200-399";
                 self.http.statuses.push(parse_statuses(range).context(expected)?);
@@ -137,12 +146,16 @@ impl Spec {
                     value.parse().ok().context("forward: expected true or false")?;
             }
             _ => bail!(
-                "unknown option {key:?}: expected check, interval, timeout, status, host, tls, \
-                 allow or forward"
+                "unknown option {key:?}: expected check, interval, timeout, fall, rise, status, \
+                 host, tls, allow or forward"
             ),
         }
         Ok(())
     }
+}
+
+fn parse_threshold(text: &str) -> Option<u8> {
+    text.parse().ok().filter(|it| THRESHOLDS.contains(it))
 }
 
 fn parse_statuses(text: &str) -> Option<RangeInclusive<u16>> {
@@ -175,6 +188,8 @@ impl FromStr for Spec {
             http: HttpOptions::default(),
             interval: DEFAULT_INTERVAL,
             timeout: DEFAULT_TIMEOUT,
+            fall: DEFAULT_THRESHOLD,
+            rise: DEFAULT_THRESHOLD,
             allow: Vec::new(),
             is_forwarded: true,
         };
@@ -202,7 +217,7 @@ mod tests {
     #[test]
     fn options_are_parsed() {
         let text = "ssh=22; Web = [::1]:80, check=/up?a=b, interval=1s, allow=ash, allow=@ci, forward=false, \
-                    timeout=9s, status=200-399, status=401, host=a.org, tls=true;";
+                    timeout=9s, fall=5, rise=1, status=200-399, status=401, host=a.org, tls=true;";
         let [ssh, web] = &parse_all(&split(text)).unwrap()[..] else { panic!() };
         assert_eq!((ssh.backend.to_string(), &ssh.check), ("localhost:22".into(), &Check::Tcp));
         let expected = Spec {
@@ -216,6 +231,8 @@ mod tests {
             },
             interval: Duration::from_secs(1),
             timeout: Duration::from_secs(9),
+            fall: 5,
+            rise: 1,
             allow: vec![Principal::Member("ash".into()), Principal::Invitation("ci".into())],
             is_forwarded: false,
         };
@@ -232,6 +249,8 @@ mod tests {
             ("web=80,check=/,status=399-200", "a code or a range"),
             ("web=80,check=/,host=a allow=ash", "expected a name"),
             ("web=80,timeout=2m", "100ms to 1m"),
+            ("web=80,fall=0", "fall: expected 1 to 100"),
+            ("web=80,rise=101", "rise: expected 1 to 100"),
             ("a.b=80", "service name"),
             ("web=80,allow=", "member's name"),
             ("web=80,allow=a,b", "allow=ash,allow=birch"),

@@ -43,6 +43,11 @@ impl Connector {
         Self { endpoint, forwarded: Arc::default() }
     }
 
+    /// Returns the addresses of this node's endpoint.
+    pub(super) fn own_ips(&self) -> BTreeSet<IpAddr> {
+        self.endpoint.addr().ip_addrs().map(SocketAddr::ip).collect()
+    }
+
     pub(super) fn exclude(&self, addr: SocketAddr) -> Exclusion {
         lock(&self.forwarded).insert(addr);
         Exclusion(self.forwarded.clone(), addr)

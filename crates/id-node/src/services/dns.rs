@@ -16,7 +16,7 @@ use id_client::StandingState;
 use id_proto::{
     SignedAnnouncement,
     iroh_base::PublicKey,
-    services::{Offer, Principal, ServiceName, wire::Refusal},
+    services::{IpVersions, Offer, Principal, ServiceName, wire::Refusal},
 };
 use rand::seq::SliceRandom;
 use tokio::{
@@ -177,7 +177,8 @@ impl Server {
         }
         loop {
             let directory = self.shared.directory();
-            let is_listed = matches!(subject, Subject::Member(it) if directory.member(it).is_ok());
+            let is_listed =
+                matches!(subject, Subject::Member(it, _) if directory.member(it).is_ok());
             let responder = self.shared.reader.responder();
             let is_waiting = || {
                 directory.has_lost_roster()
@@ -258,24 +259,29 @@ impl Server {
         members.shuffle(&mut rand::rng());
         members.truncate(MAX_HOSTS);
         let is_usable = |ip: &IpAddr| !ip.is_loopback() || is_loopback(client);
-        let answers =
-            |ips: &[IpAddr]| ips.iter().any(|ip| is_usable(ip) && query.is_answered_by(*ip));
+        let answers = |ips: &[IpAddr]| ips.iter().any(|ip| query.is_answered_by(*ip));
         // An empty answer means that no member is reachable, so it must not be sent while a
         // relevant address is undecided. Wait longer in that case, and then fail.
         for wait in [SHORT_WAIT, LONG_WAIT] {
             let lookups = members
                 .iter()
-                .map(|(id, _)| self.addresses.look_up(&directory, *id, client.ip(), wait));
-            let lookups = join_all(lookups).await;
+                .map(|(id, ..)| self.addresses.look_up(&directory, *id, client.ip(), wait));
+            let mut lookups = join_all(lookups).await;
+            for (lookup, (.., versions)) in lookups.iter_mut().zip(&members) {
+                for ips in [&mut lookup.verified, &mut lookup.undecided] {
+                    ips.retain(|ip| is_usable(ip) && versions.contains(*ip));
+                }
+            }
             let is_empty = !lookups.iter().any(|it| answers(&it.verified));
             if is_empty && lookups.iter().any(|it| answers(&it.undecided)) {
                 continue;
             }
-            let hosts = members.into_iter().zip(lookups).map(|((id, port), lookup)| {
-                let identity = directory.identity(id);
-                let ips = lookup.verified.into_iter().filter(is_usable).collect();
-                Host { id, name: identity.name.filter(|_| identity.is_vouched), port, ips }
-            });
+            let hosts =
+                members.into_iter().zip(lookups).map(|((id, port, ip_versions), lookup)| {
+                    let identity = directory.identity(id);
+                    let name = if identity.is_vouched { identity.name } else { None };
+                    Host { id, name, port, ip_versions, ips: lookup.verified }
+                });
             return Found::Hosts(hosts.collect());
         }
         Found::NotReady
@@ -285,7 +291,7 @@ impl Server {
 /// Returns whether a missing peer, which last announced `peer`, may belong to `subject`.
 fn concerns(subject: &Subject, peer: &SignedAnnouncement) -> bool {
     match subject {
-        Subject::Member(name) => {
+        Subject::Member(name, _) => {
             is_same(peer.name.as_deref(), name) || name.parse().ok() == Some(peer.node_id)
         }
         Subject::Service(service, _) => {
@@ -294,19 +300,24 @@ fn concerns(subject: &Subject, peer: &SignedAnnouncement) -> bool {
     }
 }
 
-/// Returns the members that `subject` names, each with the port of its service, or 0.
-fn select(directory: &Directory, subject: &Subject) -> Result<Vec<(PublicKey, u16)>, Refusal> {
+/// Returns the members that `subject` names, each with the port of its service, or 0, and
+/// the IP versions that it is served with.
+fn select(
+    directory: &Directory,
+    subject: &Subject,
+) -> Result<Vec<(PublicKey, u16, IpVersions)>, Refusal> {
     match subject {
-        Subject::Member(name) => match directory.member(name) {
+        Subject::Member(name, versions) => match directory.member(name) {
             Err(Refusal::UnknownMember) if has_names_below(directory, name) => Ok(Vec::new()),
-            member => Ok(vec![(member?.node_id, 0)]),
+            member => Ok(vec![(member?.node_id, 0, *versions)]),
         },
         Subject::Service(service, hosts) => {
-            let mut healthy = directory.healthy(service, hosts.as_slice())?;
+            let healthy = directory.healthy(service, hosts.as_slice())?.into_iter();
+            let versions = |id| IpVersions::find(service, |key| directory.get(id)?.tag(key));
+            let healthy = healthy.map(|(id, port)| (id, port, versions(id)));
             // Port 0 marks a backend with an address of its own, which clients cannot reach at the
             // member's address.
-            healthy.retain(|(_, port)| *port != 0);
-            Ok(healthy)
+            Ok(healthy.filter(|(_, port, it)| *port != 0 && *it != IpVersions::None).collect())
         }
     }
 }

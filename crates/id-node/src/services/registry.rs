@@ -9,7 +9,7 @@ use std::{
 use id_proto::{
     Tags,
     iroh_base::PublicKey,
-    services::{Health, Principal, ServiceName, unchecked, wire::Refusal},
+    services::{Health, IpVersions, Principal, ServiceName, unchecked, wire::Refusal},
 };
 use id_settings::service::{Address, Check, Spec};
 
@@ -29,9 +29,12 @@ pub(super) struct Registry {
 #[derive(Debug)]
 struct Service {
     spec: Spec,
-    /// The first result, or the last one that two consecutive checks have agreed on.
+    /// The first result, or the last one that has come `fall` or `rise` times in a row.
     verdict: Option<bool>,
-    last: Option<bool>,
+    /// The number of results in a row that differ from the verdict.
+    n_contrary: u8,
+    /// The versions that the last passed check has found.
+    ip_versions: IpVersions,
     /// The error of the last failed check. Without a check, that of the last connection.
     error: Option<String>,
     /// Whether the service was declared at the node's start. It may then have been up before, and is
@@ -45,9 +48,11 @@ struct Service {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Unchanged,
-    /// The result differs from the verdict, and the next check decides.
+    /// The result differs from the verdict, but has not reached its threshold.
     Unconfirmed,
     Changed,
+    /// The service is still up, on other IP versions. Its backend may be restarting.
+    Rebound,
 }
 
 impl Registry {
@@ -67,8 +72,18 @@ impl Registry {
             let (counters, trigger) =
                 old.map(|it| (it.counters.clone(), it.trigger.clone())).unwrap_or_default();
             let error = same.and_then(|it| it.error.clone());
-            let service =
-                Service { spec, verdict, last: None, error, is_initial, counters, trigger };
+            let (n_contrary, ip_versions) =
+                same.map(|it| (it.n_contrary, it.ip_versions)).unwrap_or_default();
+            let service = Service {
+                spec,
+                verdict,
+                n_contrary,
+                ip_versions,
+                error,
+                is_initial,
+                counters,
+                trigger,
+            };
             (service.spec.name.clone(), service)
         };
         self.services = specs.into_iter().map(service).collect();
@@ -119,24 +134,27 @@ impl Registry {
     }
 
     /// Records the result of a check of `spec`, unless that was replaced.
-    pub(super) fn record(&mut self, spec: &Spec, result: Result<(), String>) -> Outcome {
+    pub(super) fn record(&mut self, spec: &Spec, result: Result<IpVersions, String>) -> Outcome {
         let Some(service) = self.services.get_mut(&spec.name).filter(|it| it.spec == *spec) else {
             return Outcome::Unchanged;
         };
-        let has_passed = result.is_ok();
-        if let Err(error) = result {
-            service.error = Some(error.chars().take(MAX_ERROR_LEN).collect());
+        let (has_passed, old_versions) = (result.is_ok(), service.ip_versions);
+        match result {
+            Ok(versions) => service.ip_versions = versions,
+            Err(error) => service.error = Some(error.chars().take(MAX_ERROR_LEN).collect()),
         }
-        let is_confirmed =
-            service.last.replace(has_passed) == Some(has_passed) || service.verdict.is_none();
-        match (service.verdict == Some(has_passed), is_confirmed) {
-            (true, _) => Outcome::Unchanged,
-            (false, false) => Outcome::Unconfirmed,
-            (false, true) => {
-                service.verdict = Some(has_passed);
-                Outcome::Changed
-            }
+        if service.verdict == Some(has_passed) {
+            service.n_contrary = 0;
+            let is_rebound = service.ip_versions != old_versions;
+            return if is_rebound { Outcome::Rebound } else { Outcome::Unchanged };
         }
+        service.n_contrary += 1;
+        let threshold = if has_passed { spec.rise } else { spec.fall };
+        if service.verdict.is_some() && service.n_contrary < threshold {
+            return Outcome::Unconfirmed;
+        }
+        (service.verdict, service.n_contrary) = (Some(has_passed), 0);
+        Outcome::Changed
     }
 
     /// Records the result of a connection to the `backend` of a service, unless that has a check or
@@ -173,9 +191,15 @@ impl Registry {
         let specs = self.services.values().map(|it| &it.spec);
         let names = unchecked::value(specs.filter(|it| it.check == Check::None).map(|it| &it.name));
         let marker = names.map(|it| (unchecked::TAG.to_owned(), it));
-        // `check_room` reserves nothing for the marker, so that full settings stay valid.
-        let marked = Tags::new(tags.iter().cloned().chain(marker));
-        marked.or_else(|_| Tags::new(tags)).expect("the settings have passed `check_room`")
+        let versions = self.services.iter().filter_map(|(name, it)| {
+            Some((IpVersions::key(name), it.ip_versions.value()?.to_owned()))
+        });
+        // A tag that the operator has set overrides the probe.
+        let versions = versions.filter(|(key, _)| self.tags.get(key).is_none());
+        // `check_room` reserves nothing for these tags, so that full settings stay valid.
+        let optional: Vec<_> = marker.into_iter().chain(versions).collect();
+        let with = |n: usize| Tags::new(tags.iter().chain(&optional[..n]).cloned()).ok();
+        (0..=optional.len()).rev().find_map(with).expect("the settings have passed `check_room`")
     }
 
     /// Decides whether the member `caller` may have a connection, whatever the service's health.
@@ -240,6 +264,8 @@ impl Usage {
 mod tests {
     use super::{super::access::tests::member, *};
 
+    const PASSED: Result<IpVersions, String> = Ok(IpVersions::Both);
+
     fn declare(registry: &mut Registry, text: &str) -> Spec {
         let spec: Spec = text.parse().unwrap();
         registry.configure(Config { specs: vec![spec.clone()], ..Config::default() });
@@ -247,15 +273,21 @@ mod tests {
     }
 
     #[test]
-    fn health_is_the_first_result_or_the_last_that_came_twice() {
-        for bits in 0..=u8::MAX {
+    fn health_is_the_first_result_or_the_last_that_reached_its_threshold() {
+        let declarations = [("", 2, 2), (",fall=4", 4, 2), (",fall=1,rise=3", 1, 3)];
+        for (bits, (options, fall, rise)) in
+            (0..=u8::MAX).flat_map(|bits| declarations.map(|it| (bits, it)))
+        {
             let results: Vec<_> = (0..8).map(|n| bits >> n & 1 == 1).collect();
             let mut registry = Registry::default();
-            let spec = declare(&mut registry, "web=80");
+            let spec = declare(&mut registry, &format!("web=80{options}"));
             for (n, result) in results.iter().enumerate() {
-                registry.record(&spec, if *result { Ok(()) } else { Err("refused".into()) });
-                let is_up =
-                    results[..=n].windows(2).rfind(|it| it[0] == it[1]).unwrap_or(&results)[0];
+                registry.record(&spec, if *result { PASSED } else { Err("refused".into()) });
+                let is_decisive = |end: &usize| {
+                    let seen = &results[..=*end];
+                    seen.ends_with(&vec![true; rise]) || seen.ends_with(&vec![false; fall])
+                };
+                let is_up = results[(0..=n).rfind(is_decisive).unwrap_or(0)];
                 assert_eq!(registry.tags().get("svc.web") == Some("up"), is_up, "{results:?}");
                 assert_eq!(registry.errors().is_empty(), is_up, "{results:?}");
                 assert_eq!(registry.admit(&spec.name, &member(1, "ash", "")).is_ok(), is_up);
@@ -267,7 +299,7 @@ mod tests {
     fn reload_keeps_the_health_only_of_the_same_check() {
         let mut registry = Registry::default();
         let old = declare(&mut registry, "web=80");
-        let pass_twice = |it: &mut Registry| [it.record(&old, Ok(())), it.record(&old, Ok(()))];
+        let pass_twice = |it: &mut Registry| [it.record(&old, PASSED), it.record(&old, PASSED)];
         assert_eq!(pass_twice(&mut registry), [Outcome::Changed, Outcome::Unchanged]);
         declare(&mut registry, "web=80,allow=ash,interval=1s");
         assert_eq!(registry.tags().get("svc.web"), Some("up"));
@@ -282,7 +314,7 @@ mod tests {
         let mut registry = Registry::new(BTreeSet::new(), config);
         let spec = declare(&mut registry, "web=80");
         assert_eq!(registry.tags(), Tags::default());
-        registry.record(&spec, Ok(()));
+        registry.record(&spec, PASSED);
         assert_eq!(registry.tags().get("svc.web"), Some("up"));
     }
 
@@ -309,6 +341,38 @@ mod tests {
         let specs = (0..128).map(|n| format!("s{n}=1,check=none").parse().unwrap()).collect();
         let tags = Registry::new(BTreeSet::new(), Config { specs, ..Config::default() }).tags();
         assert_eq!((tags.iter().count(), tags.get(unchecked::TAG)), (256, None));
+    }
+
+    #[test]
+    fn ip_versions_follow_the_last_passed_check() {
+        let mut registry = Registry::default();
+        let spec = declare(&mut registry, "web=80");
+        for (result, outcome, value) in [
+            (Ok(IpVersions::V4), Outcome::Changed, Some("4")),
+            (Err("refused".into()), Outcome::Unconfirmed, Some("4")),
+            (PASSED, Outcome::Rebound, None),
+            (Ok(IpVersions::None), Outcome::Rebound, Some("none")),
+            (Ok(IpVersions::None), Outcome::Unchanged, Some("none")),
+        ] {
+            assert_eq!(registry.record(&spec, result), outcome);
+            assert_eq!(registry.tags().get("svc.web.ip"), value);
+        }
+        let tags = "svc.web.ip=both".parse().unwrap();
+        registry.configure(Config { specs: vec![spec], tags, ..Config::default() });
+        assert_eq!(registry.tags().get("svc.web.ip"), Some("both"));
+    }
+
+    #[test]
+    fn ip_versions_take_the_room_that_is_left() {
+        let specs: Vec<Spec> = (0..120).map(|n| format!("s{n}=1").parse().unwrap()).collect();
+        let config = Config { specs: specs.clone(), ..Config::default() };
+        let mut registry = Registry::new(BTreeSet::new(), config);
+        for spec in &specs {
+            registry.record(spec, Ok(IpVersions::V4));
+        }
+        let tags = registry.tags();
+        let count = |value| tags.iter().filter(|it| it.1 == value).count();
+        assert_eq!((count("up"), count("4")), (120, 16));
     }
 
     #[test]

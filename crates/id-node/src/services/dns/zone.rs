@@ -13,7 +13,7 @@ use hickory_proto::{
 };
 use id_proto::{
     iroh_base::PublicKey,
-    services::{Principal, ServiceName},
+    services::{IpVersions, Principal, ServiceName},
 };
 
 /// Records may not be cached, because health changes at any time.
@@ -31,8 +31,8 @@ pub struct Zone {
 /// A name whose records depend on the network's state.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Subject {
-    /// A member, by name or id.
-    Member(String),
+    /// A member, by name or id, and the versions of its addresses.
+    Member(String, IpVersions),
     Service(ServiceName, Option<Principal>),
 }
 
@@ -54,7 +54,8 @@ pub struct Host {
     /// The name in the roster.
     pub(super) name: Option<String>,
     pub(super) port: u16,
-    /// Verified addresses, best first.
+    pub(super) ip_versions: IpVersions,
+    /// Verified addresses of these versions, best first.
     pub(super) ips: Vec<IpAddr>,
 }
 
@@ -123,10 +124,15 @@ impl Zone {
             let hosts = invitation.map(|it| Principal::Invitation(it.to_owned()));
             Some(Meaning::Leaf(Subject::Service(name.parse().ok()?, hosts)))
         };
+        let member = |name: &[&str], versions| {
+            Some(Meaning::Leaf(Subject::Member(name.join("."), versions)))
+        };
         match *labels {
             [] => Some(Meaning::Apex),
-            ["node" | "service"] => Some(Meaning::Branch),
-            [ref name @ .., "node"] => Some(Meaning::Leaf(Subject::Member(name.join(".")))),
+            ["node" | "ipv4" | "ipv6" | "service"] => Some(Meaning::Branch),
+            [ref name @ .., "node"] => member(name, IpVersions::Both),
+            [ref name @ .., "ipv4"] => member(name, IpVersions::V4),
+            [ref name @ .., "ipv6"] => member(name, IpVersions::V6),
             [label, "service"] if label.starts_with('_') => Some(Meaning::Branch),
             [name, "service"] => service(name, None),
             [first, second, "service"] => match (first.strip_prefix('_'), second.strip_prefix('_'))
@@ -140,13 +146,20 @@ impl Zone {
     }
 
     /// Returns a member's DNS name. It is based on the member's name if that is a valid host name,
-    /// and on its id otherwise.
+    /// and on its id otherwise. Clients resolve an SRV target themselves, so a backend with one IP
+    /// version gets a name that has only that version.
     fn name_of(&self, host: &Host) -> Name {
         let is_usable = |name: &&String| {
             let is_label = |it: &str| it.parse::<ServiceName>().is_ok();
             name.split('.').all(is_label) && name.parse::<PublicKey>().is_err()
         };
-        let below = |name: &str| parse_name(&format!("{}.node.{self}", name.to_ascii_lowercase()));
+        let branch = match host.ip_versions {
+            IpVersions::V4 => "ipv4",
+            IpVersions::V6 => "ipv6",
+            IpVersions::Both | IpVersions::None => "node",
+        };
+        let below =
+            |name: &str| parse_name(&format!("{}.{branch}.{self}", name.to_ascii_lowercase()));
         let name = host.name.as_ref().filter(is_usable).and_then(|it| below(it));
         name.or_else(|| below(&BASE32_NOPAD.encode(host.id.as_bytes()))).unwrap_or_default()
     }
@@ -284,7 +297,8 @@ mod tests {
 
     fn host(n: u8, name: &str) -> Host {
         let ips = vec![[10, 0, 0, n].into(), [10, 0, 1, n].into(), [n; 16].into()];
-        Host { id: member(n, "", "").id, name: Some(name.to_owned()), port: 80, ips }
+        let (id, name) = (member(n, "", "").id, Some(name.to_owned()));
+        Host { id, name, port: 80, ip_versions: IpVersions::Both, ips }
     }
 
     #[test]
@@ -363,12 +377,29 @@ mod tests {
     }
 
     #[test]
+    fn target_has_the_ip_versions_of_the_backend() {
+        let zone = Zone::of_topic("a");
+        for (ip_versions, expected) in [
+            (IpVersions::Both, "ash.node.a.internal."),
+            (IpVersions::V4, "ash.ipv4.a.internal."),
+            (IpVersions::V6, "ash.ipv6.a.internal."),
+        ] {
+            let target = zone.name_of(&Host { ip_versions, ..host(1, "ash") });
+            assert_eq!(target.to_string(), expected);
+            let Some(Meaning::Leaf(subject)) = zone.meaning(&target) else { panic!() };
+            assert_eq!(subject, Subject::Member("ash".into(), ip_versions));
+        }
+    }
+
+    #[test]
     fn target_falls_back_to_the_id() {
         let zone = Zone::of_topic("a");
         let of_other = BASE32_NOPAD.encode(host(2, "").id.as_bytes());
         for name in ["Bob's laptop", "a..b", &of_other] {
             let target = zone.name_of(&host(1, name));
-            let Some(Meaning::Leaf(Subject::Member(id))) = zone.meaning(&target) else { panic!() };
+            let Some(Meaning::Leaf(Subject::Member(id, _))) = zone.meaning(&target) else {
+                panic!()
+            };
             assert_eq!(id.parse::<PublicKey>().unwrap(), host(1, name).id);
         }
     }

@@ -66,6 +66,31 @@ async fn bare_port_reaches_both_loopback_addresses() {
     .await;
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn ip_versions_follow_the_sockets_of_the_backend() {
+    lab(async |lab| {
+        // The node's only address is 127.0.0.1, where this socket refuses until it listens.
+        let (own, port) = closed_port();
+        let _checked = TcpListener::bind(("127.0.0.2", port)).await.unwrap();
+        let host = Host::start(lab, &[format!("web=127.0.0.2:{port},interval=100ms")], &[]).await;
+        let announced = tokio::sync::watch::Sender::new(id_proto::Tags::default());
+        let follow = host.services.follow_tags(async |tags| drop(announced.send_replace(tags)));
+        let rebind = async {
+            let mut tags = announced.subscribe();
+            drop(tags.wait_for(|it| it.get("svc.web.ip") == Some("none")).await.unwrap());
+            let _own = own.listen(99).unwrap();
+            let tags = tags.wait_for(|it| it.get("svc.web.ip").is_none()).await.unwrap();
+            assert_eq!(tags.get("svc.web"), Some("up"));
+        };
+        tokio::select! {
+            () = follow => unreachable!(),
+            () = awaited("the new versions", rebind) => {}
+        }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn forward_never_becomes_a_backend() {
     lab(async |lab| {

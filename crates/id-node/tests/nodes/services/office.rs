@@ -20,7 +20,7 @@ use crate::lab::{Lab, addr, awaited, fast, knows, private, through, until};
 /// A node with a `service-user`. It announces only the health that its services have at the start.
 pub(crate) struct Host {
     pub(crate) node: Node,
-    services: Services,
+    pub(super) services: Services,
     pub(super) user: SecretKey,
     pub(super) program: Endpoint,
 }

@@ -1,13 +1,16 @@
 //! The node's DNS server, with real clients.
 
-use std::time::{Duration, Instant};
+use std::{
+    net::TcpListener,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
 use id_harness::project::capture;
 
 use super::{
     WEB, await_up, office, served_by,
-    sockets::{Web, forward},
+    sockets::{Web, echo, finish, forward, serve},
     until, write_recipe,
 };
 use crate::{
@@ -41,14 +44,19 @@ pub(crate) fn distant_member(world: &mut World) -> Result<Finding> {
 pub(crate) fn records(world: &mut World) -> Result<Finding> {
     world.move_home(4, Nat::Usual)?;
     let webs = [Web::start(world, 2)?, Web::start(world, 3)?, Web::start(world, 4)?];
-    // Host 3 also announces the address of another node.
-    let liar = format!("{WEB}\nadvertise = '{}:4433,[{}]'", addr(2), addr6(3));
+    // Host 3 also has a backend without IPv6 and one on loopback, and announces the address of
+    // another node.
+    for addr in ["0.0.0.0:4", "127.0.0.1:5"] {
+        serve(finish(world.network().thread(3, move || Ok(TcpListener::bind(addr)?)))?, echo);
+    }
+    let services = WEB.replace("'web=", "'four=4; inner=5; web=");
+    let liar = format!("{services}\nadvertise = '{}:4433,[{}]'", addr(2), addr6(3));
     world.fix_port(3)?;
     // Host 1 offers a backend on another machine, by its name.
     world.append_etc(1, "hosts", format!("{} printer.lan", addr(2)))?;
     let first = format!("{DNS}\nservice = 'printer=printer.lan:8080'");
     office(world, &[&first, &format!("{WEB}\nbind = '0.0.0.0:4433'"), &liar, WEB])?;
-    await_up(world, 1, 4)?;
+    await_up(world, 1, 6)?;
     let _printer = forward(world, 1, "631 printer")?;
     ensure!(served_by(world, 631)? == [2]);
     write_recipe(world, "dnsmasq.conf", "server=")?;
@@ -71,7 +79,15 @@ pub(crate) fn records(world: &mut World) -> Result<Finding> {
     awaits(8600, "n03.web.service.office.internal", &[addr(3)])?;
     if has_ipv6() {
         awaits(8600, "n03.node.office.internal AAAA", &[addr6(3)])?;
+        awaits(8600, "n03.web.service.office.internal AAAA", &[addr6(3)])?;
+        let target = "1 1 4 n03.ipv4.office.internal.".to_owned();
+        awaits(8600, "four.service.office.internal SRV", &[target])?;
     }
+    for name in ["four.service", "n03.ipv4"] {
+        awaits(8600, &format!("{name}.office.internal"), &[addr(3)])?;
+        awaits(8600, &format!("{name}.office.internal AAAA"), &[])?;
+    }
+    awaits(8600, "inner.service.office.internal", &[])?;
     for (name, expected) in [
         ("example.org", "REFUSED"),
         ("db.service.office.internal", "NXDOMAIN"),
