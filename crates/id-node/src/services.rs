@@ -11,6 +11,7 @@
 //! bytes of a connection.
 
 mod access;
+mod access_log;
 mod backend;
 mod census;
 mod check;
@@ -23,7 +24,6 @@ mod local;
 mod metrics;
 mod provide;
 mod race;
-mod refusals;
 mod registry;
 mod report;
 mod throttle;
@@ -60,8 +60,8 @@ use tracing::warn;
 
 pub(crate) use self::report::Reporter;
 use self::{
-    backend::Connector, dial::Dialler, directory::Directory, metrics::Refusals,
-    refusals::RefusalLog, registry::Registry, throttle::Throttle,
+    access_log::AccessLog, backend::Connector, dial::Dialler, directory::Directory,
+    metrics::Refusals, registry::Registry, throttle::Throttle,
 };
 
 /// Maximum number of connections to backends, and separately from local programs. Origin: twice
@@ -119,7 +119,7 @@ struct Shared {
     clients: Arc<Semaphore>,
     /// The refusals that local programs have got.
     failures: Refusals,
-    refusal_log: Mutex<RefusalLog>,
+    access_log: Mutex<AccessLog>,
     pulls: Mutex<Throttle<PublicKey>>,
     budget: Arc<Budget>,
     connector: Connector,
@@ -179,7 +179,7 @@ impl Services {
             open: watch::Sender::new(registry::Usage::new(max_connections)),
             clients: Semaphore::new(max_connections).into(),
             failures: Refusals::default(),
-            refusal_log: Mutex::default(),
+            access_log: Mutex::default(),
             pulls: Mutex::new(Throttle::new(PULL_RATE, PULL_INTERVAL)),
             budget: Arc::default(),
             connector,

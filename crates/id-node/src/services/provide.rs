@@ -121,13 +121,18 @@ impl Backend {
         caller: PublicKey,
         service: &ServiceName,
     ) -> Result<Self, Refusal> {
-        let counters = shared.registry.borrow().counters(service).ok_or(Refusal::UnknownService)?;
+        let counters = shared.registry.borrow().counters(service);
+        let Some(counters) = counters else {
+            shared.log_refusal(caller, service, Refusal::UnknownService);
+            return Err(Refusal::UnknownService);
+        };
         let opened = Self::connect(shared, caller, service).await;
         let (end, slot) = opened.inspect_err(|refusal| {
             counters.refusals.count(*refusal);
             shared.log_refusal(caller, service, *refusal);
         })?;
         counters.connections.fetch_add(1, Relaxed);
+        shared.log_use(caller, service);
         Ok(Self { end, slot, counters })
     }
 

@@ -1,4 +1,4 @@
-//! Logs the refusals that an administrator can cure, at a bounded rate.
+//! Logs the callers that use a service or are refused, at a bounded rate.
 
 use std::time::Duration;
 
@@ -7,11 +7,12 @@ use id_proto::{
     iroh_base::PublicKey,
     services::{ServiceName, wire::Refusal},
 };
-use tracing::warn;
+use id_render::sanitize;
+use tracing::{info, warn};
 
 use super::{Shared, access::Identity, lock, throttle::Throttle};
 
-/// The rate of lines. Origin: a guess; an upgrade may shut out a few dozen unlisted nodes at once.
+/// The rate of each kind of line. Origin: a guess; an upgrade may shut out a few dozen unlisted nodes at once.
 const RATE: Rate = Rate { burst: 32, gap: Duration::from_secs(2) };
 /// How long a line is not repeated, so that one caller's retries hide no other caller. Origin: a
 /// guess.
@@ -68,25 +69,31 @@ impl Cause {
     }
 }
 
-type Line = (PublicKey, ServiceName, Cause);
+/// The rate limiters, one for each kind of line, so that no kind can hide another.
+#[derive(Debug, Default)]
+pub(super) struct AccessLog {
+    used: RateLimiter<()>,
+    denied: RateLimiter<Cause>,
+    unavailable: RateLimiter<String>,
+}
 
-/// The rate limiter of the lines. Sans-IO.
+/// A rate limiter for lines about a peer, a service, and a detail `T`. Sans-IO.
 #[derive(Debug)]
-pub(super) struct RefusalLog {
-    throttle: Throttle<Line>,
+struct RateLimiter<T> {
+    throttle: Throttle<(PublicKey, ServiceName, T)>,
     n_omitted: u64,
 }
 
-impl Default for RefusalLog {
+impl<T: Ord> Default for RateLimiter<T> {
     fn default() -> Self {
         Self { throttle: Throttle::new(RATE, REPEAT_AFTER), n_omitted: 0 }
     }
 }
 
-impl RefusalLog {
-    /// Returns the number of refusals that were omitted since the last line, if `line` is to be
+impl<T: Ord> RateLimiter<T> {
+    /// Returns the number of lines that were omitted since the last line, if `line` is to be
     /// logged.
-    fn admit(&mut self, line: Line, now: Duration) -> Option<u64> {
+    fn admit(&mut self, line: (PublicKey, ServiceName, T), now: Duration) -> Option<u64> {
         if !self.throttle.admits(line, now) {
             self.n_omitted += 1;
             return None;
@@ -96,14 +103,24 @@ impl RefusalLog {
 }
 
 impl Shared {
-    /// Logs that this node has refused `caller`, if the reason is an access rule.
+    /// Logs that this node has connected `caller` to the backend of `service`.
+    pub(super) fn log_use(&self, caller: PublicKey, service: &ServiceName) {
+        let admitted =
+            lock(&self.access_log).used.admit((caller, service.clone(), ()), self.uptime());
+        if let Some(n_omitted) = admitted {
+            let name = self.name_of(caller);
+            info!(event = "service_used", %service, name, peer = %caller, n_omitted, "a member has connected");
+        }
+    }
+
+    /// Logs that this node has refused `caller`. Only a refusal by an access rule is a warning.
     pub(super) fn log_refusal(&self, caller: PublicKey, service: &ServiceName, refusal: Refusal) {
         let directory = self.directory();
         let cause = match refusal {
             Refusal::NotAllowed if directory.has_lost_roster() => Cause::LostRoster,
             Refusal::NotAllowed => Cause::of(&directory.identity(caller)),
             Refusal::NotForwarded => Cause::NotForwarded,
-            _ => return,
+            _ => return self.log_unavailable(caller, service, refusal),
         };
         self.log(caller, service, cause);
     }
@@ -118,11 +135,28 @@ impl Shared {
         }
     }
 
-    fn log(&self, peer: PublicKey, service: &ServiceName, cause: Cause) {
-        let admitted = lock(&self.refusal_log).admit((peer, service.clone(), cause), self.uptime());
+    fn log_unavailable(&self, peer: PublicKey, service: &ServiceName, refusal: Refusal) {
+        let line = (peer, service.clone(), refusal.to_string());
+        let admitted = lock(&self.access_log).unavailable.admit(line, self.uptime());
         if let Some(n_omitted) = admitted {
-            warn!(event = "service_refused", %service, %peer, n_omitted, "{}", cause.describe(peer));
+            let name = self.name_of(peer);
+            info!(event = "service_refused", %service, name, %peer, n_omitted, "{refusal}");
         }
+    }
+
+    fn log(&self, peer: PublicKey, service: &ServiceName, cause: Cause) {
+        let admitted =
+            lock(&self.access_log).denied.admit((peer, service.clone(), cause), self.uptime());
+        if let Some(n_omitted) = admitted {
+            let name = self.name_of(peer);
+            warn!(event = "service_refused", %service, name, %peer, n_omitted, "{}", cause.describe(peer));
+        }
+    }
+
+    /// Returns the name of a member, or else its short id.
+    fn name_of(&self, peer: PublicKey) -> String {
+        let name = self.directory().identity(peer).name;
+        name.map_or_else(|| peer.fmt_short().to_string(), |it| sanitize::text(&it).into_owned())
     }
 }
 
@@ -133,7 +167,7 @@ mod tests {
     #[test]
     fn retries_hide_no_other_caller() {
         let line = |n| (member(n, "", "").id, "db".parse().unwrap(), Cause::UnlistedCaller);
-        let (mut log, now) = (RefusalLog::default(), Duration::ZERO);
+        let (mut log, now) = (RateLimiter::default(), Duration::ZERO);
         assert_eq!((0..1000).filter_map(|_| log.admit(line(1), now)).count(), 1);
         assert_eq!(log.admit(line(2), now), Some(999));
         assert_eq!((3..=255).filter_map(|n| log.admit(line(n), now)).count(), 30);
