@@ -21,6 +21,7 @@ pub mod dns;
 mod forward;
 mod liveness;
 mod local;
+mod loss;
 mod metrics;
 mod provide;
 mod race;
@@ -37,7 +38,7 @@ use std::{
 use futures::future::join_all;
 use id_discovery::{
     DataDir, Discovery,
-    daemon::{Gate, Protocol, Rate, Reader, Roster, Supervisor},
+    daemon::{Gate, Protocol, Rate, Reader, Roster, Supervisor, membership::View},
 };
 use id_proto::{
     Tags,
@@ -112,6 +113,7 @@ pub struct Services {
 struct Shared {
     endpoint: Endpoint,
     reader: Reader,
+    views: watch::Receiver<Arc<View>>,
     gate: Gate,
     registry: watch::Sender<Registry>,
     open: watch::Sender<registry::Usage>,
@@ -174,6 +176,7 @@ impl Services {
         let shared = Arc::new(Shared {
             endpoint: node.endpoint().clone(),
             reader: node.reader(),
+            views: node.watch(),
             gate: node.gate(),
             registry,
             open: watch::Sender::new(registry::Usage::new(max_connections)),

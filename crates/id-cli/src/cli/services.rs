@@ -20,9 +20,10 @@ const CONNECT_EXAMPLES: &str = "\
 Examples:
   ssh -o ProxyCommand='id-cli connect %h ssh' cellar
   id-cli connect cellar redis
+  id-cli connect worker-1 job --fail-fast      ends within seconds if worker-1 crashes
 
 Exit codes: 1 refused or interrupted by a failure, 2 unknown member or service, 3 failing or
-draining, 5 unreachable.";
+draining, 5 unreachable, or lost with --fail-fast.";
 
 const FORWARD_EXAMPLES: &str = "\
 Examples:
@@ -62,6 +63,9 @@ pub(crate) enum ServiceCommand {
         host: String,
         /// Name of the service
         service: ServiceName,
+        /// Exit with 5 as soon as the member is lost, instead of waiting up to three minutes for it
+        #[arg(long)]
+        fail_fast: bool,
         #[command(flatten)]
         local: LocalArgs,
     },

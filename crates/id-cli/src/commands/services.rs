@@ -1,5 +1,6 @@
 //! `services`, `connect`, `forward` and `drain`, which this machine's node performs.
 
+mod connect;
 mod failure;
 mod forward;
 mod stdio;
@@ -16,22 +17,21 @@ use id_client::{
         iroh_base::{PublicKey, SecretKey},
         services::{
             Health, ServiceName,
-            wire::{self, Instance, Listed, Refusal, Request, Response},
+            wire::{self, Listed, Refusal, Request, Response},
         },
     },
     local::socket::Audience,
 };
 use id_discovery::daemon::data_dir::read_key;
-use id_render::{Row, sanitize};
+use id_render::sanitize;
 use id_streams::Stream;
 use tokio::{io::AsyncReadExt, time::timeout};
 
 use crate::{
     cli::{LocalArgs, ServiceCommand},
-    commands::node_state::{hub_warning, with_dial_advice},
+    commands::node_state::hub_warning,
     context::CommandContext,
     exit::{CliError, Exit},
-    known::is_called,
     local_node::LocalNode,
     output::{self, services::Item},
     shown::{ShownNode, unreadable},
@@ -73,33 +73,9 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
             }
             Ok(exit)
         }
-        ServiceCommand::Connect { host, service, local } => {
-            let subject = format!("{service} on {}", sanitize::text(&host));
-            let request = Request::Connect { member: host.clone(), service: service.clone() };
-            let mut call = Call::start(ctx, &local, &subject, request).await?;
-            match call.next().await? {
-                Response::Done => {}
-                Response::Refused(Refusal::Unreachable) => {
-                    let error = call.refused(Refusal::Unreachable);
-                    let is_it = |it: &Row| is_called(&it.node_id, it.name.as_deref(), &host);
-                    return Err(with_dial_advice(error, is_it, ctx).await.into());
-                }
-                Response::Refused(Refusal::Failing) => {
-                    let error = call.refused(Refusal::Failing);
-                    let is_it = |it: &Instance| {
-                        it.offer.name == service
-                            && is_called(&it.node.to_string(), it.member.as_deref(), &host)
-                    };
-                    return Err(failure::with_cause(error, is_it, ctx, &local).await.into());
-                }
-                other => return Err(call.unexpected(other)),
-            }
-            match stdio::join(&mut call.stream).await {
-                Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-                    Err(anyhow!("{subject}: the connection was interrupted ({error})"))
-                }
-                _ => Ok(Exit::Ok),
-            }
+        ServiceCommand::Connect { host, service, fail_fast, local } => {
+            let target = connect::Target { ctx, local: &local, host: &host, service: &service };
+            if fail_fast { target.join_until_lost().await } else { target.join().await }
         }
         ServiceCommand::Forward { listen, service, on, local } => {
             forward::run(ctx, &local, listen, &service, &on).await
@@ -266,7 +242,7 @@ impl Call {
             )
         })?;
         let stream = match request {
-            Request::Connect { .. } | Request::Forward { .. } => {
+            Request::Connect { .. } | Request::Forward { .. } | Request::AwaitLoss(_) => {
                 id_streams::attach(&endpoint, node, &key, &request).await
             }
             _ => id_streams::request(&endpoint, node, &key, &request).await,

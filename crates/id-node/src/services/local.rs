@@ -28,7 +28,7 @@ use super::{
     access::is_same,
     dial::{self, Upstream},
     forward::{self, Caller, Target},
-    lock,
+    lock, loss,
 };
 
 /// Maximum number of programs that have not sent their request yet. Origin: a guess.
@@ -91,8 +91,13 @@ impl Handler {
     }
 
     fn permits(&self, key: &PublicKey, request: &Request) -> bool {
-        let is_use =
-            matches!(request, Request::List | Request::Connect { .. } | Request::Forward { .. });
+        let is_use = matches!(
+            request,
+            Request::List
+                | Request::Connect { .. }
+                | Request::Forward { .. }
+                | Request::AwaitLoss(_)
+        );
         self.shared.owner == Some(*key)
             || is_use && self.shared.registry.borrow().users.contains(key)
     }
@@ -151,12 +156,21 @@ impl Handler {
             }
             Request::Drain(service) => self.drain(output, service).await?,
             Request::Resume(service) => self.set_drained(service, false).await?,
+            Request::AwaitLoss(member) => {
+                let host = self.resolve(member).await?;
+                let lost = loss::wait(self.shared.views.clone(), host);
+                write_message(output, &Response::Done).await?;
+                if lost.await.is_some() {
+                    bail!(Refusal::Unreachable);
+                }
+            }
             _ => bail!("unsupported request"),
         }
         Ok(None)
     }
 
-    async fn connect(&self, member: &str, service: &ServiceName) -> Result<Upstream> {
+    /// Returns the id of a dialable member.
+    async fn resolve(&self, member: &str) -> Result<PublicKey> {
         self.shared.await_table().await?;
         let found = self.shared.directory().dialable(member);
         if matches!(found, Err(Refusal::UnknownMember | Refusal::NotMember)) {
@@ -164,7 +178,11 @@ impl Handler {
                 self.shared.directory().unlisted(|it| is_same(it.name.as_deref(), member));
             self.shared.await_admission(&claimants, |it| it.dialable(member).is_ok()).await;
         }
-        let host = self.shared.directory().dialable(member)?;
+        Ok(self.shared.directory().dialable(member)?)
+    }
+
+    async fn connect(&self, member: &str, service: &ServiceName) -> Result<Upstream> {
+        let host = self.resolve(member).await?;
         // Dial the host even if its tags lack the service, since they may be outdated. The tags
         // only serve to explain why a node without services refuses the connection.
         let is_offered = (self.shared.directory().get(host))

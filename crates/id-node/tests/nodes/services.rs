@@ -2,6 +2,7 @@
 
 mod backends;
 mod differential;
+mod loss;
 pub(crate) mod office;
 mod roster;
 mod streams;

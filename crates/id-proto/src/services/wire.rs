@@ -112,6 +112,9 @@ pub enum Request {
     Drain(ServiceName),
     /// Ends the draining of a service: [`Response::Done`].
     Resume(ServiceName),
+    /// Watches the member with this name or id: [`Response::Done`] if `Connect` would dial it, and
+    /// then [`Refusal::Unreachable`] once it is lost.
+    AwaitLoss(String),
 }
 
 /// A response of the local node.
@@ -250,6 +253,7 @@ mod tests {
         pinned([Principal::Roster, Principal::SecretHolder], &[3, 4]);
         pinned(Request::Drain(web()), b"\x03\x03web");
         pinned(Request::Resume(web()), b"\x04\x03web");
+        pinned(Request::AwaitLoss("a".into()), b"\x05\x01a");
         pinned(Response::Done, &[0]);
         pinned(Response::Error("a".into()), b"\x02\x01a");
         let offer = Offer { name: web(), port: 80, health: Health::Draining };
