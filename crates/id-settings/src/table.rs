@@ -335,7 +335,7 @@ table! {
     "keep-secret" => keep_secret: Switch = false, under(ACCESS), reloads();
 
     /// Offer a TCP port to members, such as web=8080; repeatable
-    /// Options follow after commas, as in web=8080,check=/healthz: check=tcp|none|/PATH (default tcp), interval=TIME (5s), timeout=TIME (2s), allow=MEMBER|@INVITATION|* (repeatable; the roster's members; * is any holder of the secret), forward=false (only list it). An HTTP check also takes status=CODE[-CODE] (repeatable; 200-299), host=NAME and tls=true. Needs a private network.
+    /// Options follow after commas, as in web=8080,check=/healthz: check=tcp|none|/PATH (default tcp), interval=TIME (5s), timeout=TIME (2s), fall=N and rise=N (2; the failed or passed checks in a row that change the health), allow=MEMBER|@INVITATION|* (repeatable; the roster's members; * is any holder of the secret), forward=false (only list it). An HTTP check also takes status=CODE[-CODE] (repeatable; 200-299), host=NAME and tls=true. Needs a private network.
     "service" => service: ServiceList, value("NAME=PORT"), under(SERVICES), common(), reloads();
 
     /// Let local users with these keys connect to services as this member (id-cli --key)

@@ -96,9 +96,11 @@ fn directives(level: LogLevel) -> &'static str {
     match level {
         // Silenced: iroh warns of every departing peer; mainline logs repeated errors while the DHT
         // is unreachable, which the rendezvous reports once; the relay transport logs an error on
-        // an orderly close. The outcome of a reload, and members' joins and departures, are always logged.
+        // an orderly close. The outcome of a reload, members' joins and departures, and their use of
+        // services are always logged.
         LogLevel::Warn => {
-            "warn,id_node=warn,id_node::cli::reload=info,id_node::cli::peer_log=info,mainline=off,\
+            "warn,id_node=warn,id_node::cli::reload=info,id_node::cli::peer_log=info,\
+              id_node::services::access_log=info,mainline=off,\
               iroh=error,iroh_gossip=error,noq=error,iroh::socket::transports::relay=off,\
               iroh::socket::transports::relay::actor=warn"
         }

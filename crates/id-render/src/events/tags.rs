@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use id_client::id_proto::services::{Offer, unchecked};
+use id_client::id_proto::services::{IpVersions, Offer, unchecked};
 
 /// Maximum number of services whose tags are all repeated in the event of each. Origin: most hosts
 /// have fewer, and their events keep the tags that they had up to 0.1.6.
@@ -29,7 +29,9 @@ impl<'a> EventTags<'a> {
         let names: BTreeSet<_> = names.split(' ').collect();
         let own_tags = |offer: &Offer| {
             let name = offer.name.to_string();
-            let own = offer.tags().map(|(key, _)| common.remove_entry(&*key));
+            let [(health, _), (port, _)] = offer.tags();
+            let keys = [health, port, IpVersions::key(&offer.name)];
+            let own = keys.map(|key| common.remove_entry(&*key));
             let unchecked = names.get(&*name).map(|name| (unchecked::TAG, *name));
             (name, own.into_iter().flatten().chain(unchecked).collect())
         };
@@ -52,7 +54,7 @@ mod tests {
     fn tags_for(service: &str, n_services: usize) -> (Vec<String>, usize) {
         let keys = (0..n_services).map(|i| [format!("svc.s{i}"), format!("svc.s{i}.port")]);
         let keys: Vec<_> = keys.collect();
-        let mut tags = vec![("role", "db"), (unchecked::TAG, "s0 s1")];
+        let mut tags = vec![("role", "db"), (unchecked::TAG, "s0 s1"), ("svc.s0.ip", "4")];
         tags.extend(keys.iter().flat_map(|[health, port]| [(&**health, "up"), (&**port, "7")]));
         let (tags, n_omitted) = EventTags::new(&tags).of(service);
         (tags.iter().map(|(key, value)| format!("{key}={value}")).collect(), n_omitted)
@@ -61,7 +63,7 @@ mod tests {
     #[test]
     fn host_with_many_services_omits_the_other_ones() {
         let (all, n_omitted) = tags_for("s1", MAX_REPEATED);
-        assert_eq!((all.len(), n_omitted), (2 + 2 * MAX_REPEATED, 0));
+        assert_eq!((all.len(), n_omitted), (3 + 2 * MAX_REPEATED, 0));
         let (own, n_omitted) = tags_for("s1", 120);
         assert_eq!(own, ["id.unchecked=s1", "role=db", "svc.s1=up", "svc.s1.port=7"]);
         assert_eq!(n_omitted, 119);
