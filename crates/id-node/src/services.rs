@@ -11,6 +11,7 @@
 //! bytes of a connection.
 
 mod access;
+mod access_log;
 mod backend;
 mod census;
 mod check;
@@ -20,10 +21,10 @@ pub mod dns;
 mod forward;
 mod liveness;
 mod local;
+mod loss;
 mod metrics;
 mod provide;
 mod race;
-mod refusals;
 mod registry;
 mod report;
 mod throttle;
@@ -37,7 +38,7 @@ use std::{
 use futures::future::join_all;
 use id_discovery::{
     DataDir, Discovery,
-    daemon::{Gate, Protocol, Rate, Reader, Roster, Supervisor},
+    daemon::{Gate, Protocol, Rate, Reader, Roster, Supervisor, membership::View},
 };
 use id_proto::{
     Tags,
@@ -60,8 +61,8 @@ use tracing::warn;
 
 pub(crate) use self::report::Reporter;
 use self::{
-    backend::Connector, dial::Dialler, directory::Directory, metrics::Refusals,
-    refusals::RefusalLog, registry::Registry, throttle::Throttle,
+    access_log::AccessLog, backend::Connector, dial::Dialler, directory::Directory,
+    metrics::Refusals, registry::Registry, throttle::Throttle,
 };
 
 /// Maximum number of connections to backends, and separately from local programs. Origin: twice
@@ -112,6 +113,7 @@ pub struct Services {
 struct Shared {
     endpoint: Endpoint,
     reader: Reader,
+    views: watch::Receiver<Arc<View>>,
     gate: Gate,
     registry: watch::Sender<Registry>,
     open: watch::Sender<registry::Usage>,
@@ -119,7 +121,7 @@ struct Shared {
     clients: Arc<Semaphore>,
     /// The refusals that local programs have got.
     failures: Refusals,
-    refusal_log: Mutex<RefusalLog>,
+    access_log: Mutex<AccessLog>,
     pulls: Mutex<Throttle<PublicKey>>,
     budget: Arc<Budget>,
     connector: Connector,
@@ -174,12 +176,13 @@ impl Services {
         let shared = Arc::new(Shared {
             endpoint: node.endpoint().clone(),
             reader: node.reader(),
+            views: node.watch(),
             gate: node.gate(),
             registry,
             open: watch::Sender::new(registry::Usage::new(max_connections)),
             clients: Semaphore::new(max_connections).into(),
             failures: Refusals::default(),
-            refusal_log: Mutex::default(),
+            access_log: Mutex::default(),
             pulls: Mutex::new(Throttle::new(PULL_RATE, PULL_INTERVAL)),
             budget: Arc::default(),
             connector,
