@@ -35,6 +35,7 @@ mod network;
 #[cfg(feature = "service")]
 mod paths;
 mod peer;
+mod peer_name;
 mod portable;
 mod query;
 #[cfg(feature = "service")]
@@ -96,6 +97,7 @@ pub use network::{DEFAULT_SECRET, DEFAULT_TOPIC, MembershipProof, Network, Netwo
 #[cfg(feature = "service")]
 pub use paths::{PathsRequest, PeerPath, PeerRoute, RoutesRequest};
 pub use peer::{Peer, PeerTags};
+pub use peer_name::{is_same_name, name_key};
 #[doc(hidden)]
 pub use portable::take_portably;
 pub use query::{

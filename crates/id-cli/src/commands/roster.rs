@@ -11,8 +11,8 @@ mod revoke;
 use std::io::{Write, stdout};
 
 use anyhow::Result;
+use id_client::id_proto::is_same_name;
 use id_client::id_proto::roster::RosterChange;
-use id_discovery::daemon::name_key;
 use id_render::sanitize;
 
 use self::{listing::Listing, presence::Presence};
@@ -114,7 +114,7 @@ async fn admit(operator: &mut Operator, args: AdmitArgs) -> Result<Exit> {
         let rules = group.map(|it| format!(", and rules for @{it} no longer apply to it"));
         stderr::warning(&format!("it is permanent now{}", rules.unwrap_or_default()));
     }
-    let is_given_up = |old: &&str| name.as_deref().is_none_or(|new| name_key(new) != name_key(old));
+    let is_given_up = |old: &&str| name.as_deref().is_none_or(|new| !is_same_name(new, old));
     if let Some(old) = member.and_then(|it| it.name.as_deref()).filter(is_given_up) {
         let old = sanitize::text(old);
         stderr::note(&format!("the name {old} is free: update the rules that have allow={old}"));
