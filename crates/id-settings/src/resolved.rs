@@ -17,7 +17,7 @@ use id_discovery::{
 };
 use id_proto::{
     DEFAULT_TOPIC, HostPort, Network, PeerRef, Seed, Tags, iroh_base::EndpointAddr,
-    limits::INTERVAL_SECS,
+    limits::INTERVAL_SECS, name_key,
 };
 
 use super::{
@@ -434,7 +434,14 @@ fn name(name: Option<String>, network: &Network) -> Result<Option<String>> {
 
 fn machine_name() -> Option<String> {
     let name = gethostname::gethostname().into_string().ok()?;
-    Some(name).filter(|name| check_name(name).is_ok() && name != "localhost")
+    Some(name).filter(|name| check_name(name).is_ok() && !is_placeholder(name))
+}
+
+/// Returns whether `host_name` is that of a machine that has not been named.
+fn is_placeholder(host_name: &str) -> bool {
+    const PLACEHOLDERS: [&str; 5] =
+        ["localhost", "localhost4", "localhost6", "ip6-localhost", "(none)"];
+    name_key(host_name).split('.').next().is_some_and(|label| PLACEHOLDERS.contains(&label))
 }
 
 fn announce_interval(secs: u32) -> Result<Duration> {
@@ -508,6 +515,16 @@ mod tests {
     fn settings(flags: &str) -> Settings {
         let line = format!("id-node --ephemeral --topic lab --topic-secret s {flags}");
         Settings::new(&Given::of(line.split_whitespace().map(Into::into))).unwrap()
+    }
+
+    #[test]
+    fn placeholders_are_told_from_host_names() {
+        for name in ["localhost", "LocalHost.localdomain", "localhost6.localdomain6", "(none)"] {
+            assert!(is_placeholder(name), "{name}");
+        }
+        for name in ["attic", "attic.localdomain", "localhost-2"] {
+            assert!(!is_placeholder(name), "{name}");
+        }
     }
 
     #[test]
