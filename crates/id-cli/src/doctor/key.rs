@@ -27,7 +27,11 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 "{} may be read by others (mode {mode:04o}), so the node doesn't start",
                 path.display()
             ),
-            format!("run `chmod 600 {}`, and consider the key compromised", path.display()),
+            format!(
+                "run `chmod 600 {}`, and consider the key compromised; on a disk without modes, \
+                 such as FAT or a Windows drive in WSL, use a --data-dir on another disk",
+                path.display()
+            ),
         ),
         Key::Unreadable(path) => Finding::fault(
             STEP,

@@ -22,7 +22,8 @@ pub enum DataDirError {
     },
     /// A file with a key or secret is accessible to other users.
     #[error(
-        "{path} may be read by others (mode {mode:04o}): run `chmod 600 {path}`, and treat its content as exposed"
+        "{path} may be read by others (mode {mode:04o}): run `chmod 600 {path}`, and treat its content as exposed; \
+         on a disk without modes, such as FAT or a Windows drive in WSL, use a --data-dir on another disk"
     )]
     LooseMode {
         /// The file.

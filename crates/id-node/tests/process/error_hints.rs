@@ -32,7 +32,7 @@ async fn bad_identity_file_has_a_hint() {
     fs::write(&identity, "ab".repeat(32)).unwrap();
     fs::set_permissions(&identity, fs::Permissions::from_mode(0o644)).unwrap();
     let ended = at(home.path()).run().await;
-    ended.assert_code(1).assert_one_line(&["may be read by others", "chmod 600"]);
+    ended.assert_code(1).assert_one_line(&["may be read by others", "chmod 600", "another disk"]);
     fs::write(&identity, "no key").unwrap();
     fs::set_permissions(&identity, fs::Permissions::from_mode(0o600)).unwrap();
     let ended = at(home.path()).run().await;
