@@ -221,7 +221,25 @@ impl LocalNode {
         self.data_dir.as_deref().map_or(Ok(None), operator_key)
     }
 
+    /// Returns an error if the data directory is that of a node on another machine.
+    pub(crate) fn elsewhere(&self) -> Option<CliError> {
+        let dir = self.data_dir()?;
+        let error = CliError::no_source(format!(
+            "no node runs on this machine: that of {} runs on {}, which shares the directory",
+            dir.display(),
+            local::other_host(dir)?
+        ));
+        Some(
+            error.with_hint(
+                "run this there, or give each machine its own directory with ID_DATA_DIR",
+            ),
+        )
+    }
+
     pub(crate) fn missing(&self) -> CliError {
+        if let Some(error) = self.elsewhere() {
+            return error;
+        }
         let message = match &self.data_dir {
             Some(dir) => format!("no node runs on this machine (looked into {})", dir.display()),
             None => "no node runs on this machine".to_owned(),
@@ -277,6 +295,7 @@ pub(crate) mod tests {
             topic: "a\x1b[2Jb".to_owned(),
             network_tag: Network::public().tag().to_string(),
             http: None,
+            host: None,
         };
         Ok(local::LocalNode { data_dir: None, runtime: Some(runtime) }.into())
     }
@@ -298,6 +317,28 @@ pub(crate) mod tests {
         let own = "http://relay.example/".parse().unwrap();
         assert_eq!(relay(Network::public()), Some(own));
         assert_eq!(relay(Network::derive("office", "secret").unwrap()), None);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn node_is_elsewhere_only_by_host_name_port_and_socket() {
+        let dir = tempfile::tempdir().unwrap();
+        let _lock = id_discovery::DataDir::open(dir.path()).unwrap();
+        let find = |host: Option<String>, addrs: &[SocketAddr]| {
+            let runtime = running().unwrap().runtime.clone().unwrap();
+            RuntimeFile { host, addrs: addrs.to_vec(), ..runtime }.publish(dir.path()).unwrap();
+            LocalNode::find(Some(dir.path())).unwrap()
+        };
+        let other = || Some("other-machine".to_owned());
+        let shared = find(other(), &[]);
+        assert!(!shared.runs());
+        assert!(shared.missing().to_string().contains("runs on other-machine"));
+        assert!(find(local::host_name(), &[]).runs());
+        assert!(find(None, &[]).runs(), "an earlier release records no host");
+        let port = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        assert!(find(other(), &[port.local_addr().unwrap()]).runs(), "the machine was renamed");
+        let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("node.sock")).unwrap();
+        assert!(find(other(), &[]).runs(), "a container shares the directory");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 mod error;
 pub mod files;
+mod host;
 pub mod keyring_file;
 mod location;
 pub mod lock;
@@ -16,6 +17,7 @@ pub mod socket;
 
 pub use self::{
     error::DataDirError,
+    host::{host_name, other_host},
     keyring_file::KEYRING,
     location::{
         SERVICE_DIR, SERVICE_RUNTIME_DIR, WINDOWS_DATA, WINDOWS_RUNTIME, as_created,

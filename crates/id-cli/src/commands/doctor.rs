@@ -48,7 +48,6 @@ use crate::{
     local_node::LocalNode,
     output::{doctor::Document, fit},
     relays::Relays,
-    settings::variable,
     stderr,
 };
 
@@ -83,11 +82,11 @@ struct AsNode {
 
 /// Looks for this machine's node. Its files need not be readable if the settings are given.
 pub(super) fn find_local(args: &DoctorArgs, ctx: &CommandContext) -> Result<()> {
-    let named = args.node.data_dir.clone().or_else(|| variable("ID_CLI_DATA_DIR").map(Into::into));
-    match ctx.find_local(named.as_deref()) {
-        Err(error) if !has_settings(args) => Err(error),
-        _ => Ok(()),
+    let found = ctx.find_local(args.node.data_dir.as_deref());
+    if has_settings(args) {
+        return Ok(());
     }
+    found?.elsewhere().map_or(Ok(()), |error| Err(error.into()))
 }
 
 pub(crate) async fn run(args: DoctorArgs, local: &LocalNode) -> Result<Exit> {

@@ -50,6 +50,7 @@ pub(crate) fn note(node: &Node, dir: &DataDir) {
         topic: node.discovery().network().topic().to_owned(),
         network_tag: node.discovery().networks()[0].tag().to_string(),
         http: None,
+        host: None,
     };
     dir.write_runtime_file(&runtime).unwrap();
 }

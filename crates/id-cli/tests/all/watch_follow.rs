@@ -72,6 +72,7 @@ impl Local {
             topic: "office".to_owned(),
             network_tag: self.node.discovery().networks()[0].tag().to_string(),
             http: None,
+            host: None,
         }
     }
 

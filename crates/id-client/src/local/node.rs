@@ -12,7 +12,9 @@ use id_proto::{
 };
 
 use super::{
-    KEYRING, RuntimeFile, RuntimeFileError, as_created, cli_key, default_data_dir, is_set_up,
+    KEYRING, RuntimeFile, RuntimeFileError, as_created, cli_key, default_data_dir,
+    host::{is_elsewhere, other_host},
+    is_set_up,
     keyring_file::{KeyringFile, keyring},
     last_network,
     lock::is_locked,
@@ -69,7 +71,8 @@ impl LocalNode {
         let deadline = Instant::now() + STARTUP_TIMEOUT;
         loop {
             let local = Self::inspect_dir(data_dir.clone())?;
-            let is_starting = !local.runs() && data_dir.as_deref().is_some_and(is_locked);
+            let is_locked_here = |dir| is_locked(dir) && other_host(dir).is_none();
+            let is_starting = !local.runs() && data_dir.as_deref().is_some_and(is_locked_here);
             if !is_starting || Instant::now() >= deadline {
                 return Ok(local);
             }
@@ -79,7 +82,8 @@ impl LocalNode {
 
     fn inspect_dir(data_dir: Option<PathBuf>) -> Result<Self, RuntimeFileError> {
         let Some(dir) = &data_dir else { return Ok(Self { data_dir, runtime: None }) };
-        let runtime = RuntimeFile::read(dir)?.filter(|it| is_visible(it.pid) || is_locked(dir));
+        let runtime = RuntimeFile::read(dir)?
+            .filter(|it| (is_visible(it.pid) || is_locked(dir)) && !is_elsewhere(it, dir));
         Ok(Self { data_dir, runtime })
     }
 

@@ -32,6 +32,9 @@ pub struct RuntimeFile {
     /// The local address of the HTTP server, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<SocketAddr>,
+    /// The host name of the node's machine, since a data directory may be on a network file system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
 }
 
 /// An error from reading `node.json`. The file is left unchanged.

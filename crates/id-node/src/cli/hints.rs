@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 
 use anyhow::{Error, anyhow};
+use id_client::local::other_host;
 use id_discovery::DataDirError;
 use id_settings::Layers;
 
@@ -27,6 +28,13 @@ fn hint(error: &Error) -> Option<String> {
         Some(DataDirError::Io { why, .. }) => return Some(data_dir_advice(why.kind())),
         Some(DataDirError::NoLocks { .. }) => {
             return Some("use a --data-dir on a local disk, or --ephemeral".to_owned());
+        }
+        Some(DataDirError::InUse(dir)) => {
+            return Some(format!(
+                "it runs on {}, which shares that directory: give each machine its own with \
+                 ID_DATA_DIR",
+                other_host(dir)?
+            ));
         }
         _ => {}
     }

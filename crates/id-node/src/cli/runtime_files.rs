@@ -2,7 +2,7 @@
 
 use std::{io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use id_client::local::socket::Audience;
+use id_client::local::{host_name, socket::Audience};
 use id_discovery::{DataDir, DataDirError, daemon::data_dir::RuntimeFile};
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tracing::{info, warn};
@@ -80,6 +80,7 @@ impl<'a> RuntimeFiles<'a> {
             topic: network.topic().to_owned(),
             network_tag: network.tag().to_string(),
             http: self.http.map(local_addr),
+            host: host_name(),
         };
         self.is_written = false;
         let (dir, settings) = (self.dir.clone(), self.settings.clone());

@@ -120,5 +120,6 @@ fn runtime_file(node: &Node) -> RuntimeFile {
         topic: node.discovery().network().topic().to_owned(),
         network_tag: node.discovery().network().tag().to_string(),
         http: None,
+        host: None,
     }
 }

@@ -210,6 +210,7 @@ fn corrupt_runtime_file_is_reported_then_quarantined() {
         topic: "t".to_owned(),
         network_tag: Network::public().tag().to_string(),
         http: None,
+        host: None,
     };
     data.write_runtime_file(&runtime).unwrap();
     assert_eq!(RuntimeFile::read(data.path()).unwrap(), Some(runtime));
@@ -226,7 +227,7 @@ fn runtime_file_of_an_earlier_release_is_read() {
     let earlier =
         format!(r#"{{"node_id":"{id}","addrs":[],"pid":1,"topic":"t","network_tag":"00"}}"#);
     let runtime = RuntimeFile::parse(earlier.as_bytes()).unwrap();
-    assert_eq!(runtime.http, None);
+    assert_eq!((runtime.http, &runtime.host), (None, &None));
     assert!(!String::from_utf8(runtime.to_json()).unwrap().contains("http"));
 }
 

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use id_client::local::other_host;
 use id_discovery::daemon::data_dir::{RuntimeFile, SavedSettingsFile, is_locked};
 
 use super::Outcome;
@@ -40,6 +41,12 @@ pub(crate) fn request(dir: &Path) -> Result<Response> {
             "the node is still starting: restart it to be sure".into(),
         ));
     };
+    if let Some(host) = other_host(dir) {
+        return Ok(Response::Unreachable(format!(
+            "the node of this directory runs on {host}, and has not been told: repeat this command \
+             there"
+        )));
+    }
     if !signal(dir, runtime.pid) {
         return Ok(Response::Unreachable(advice(runtime.pid)));
     }
