@@ -106,6 +106,8 @@ pub(crate) struct InviteArgs {
     pub(crate) replace: bool,
 
     /// Host at which the machine reaches a member, such as a forwarded port; repeatable
+    ///
+    /// With a DNS name for the members, a reusable invitation also works while this machine is off.
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) via: Vec<HostPort>,
 

@@ -221,6 +221,19 @@ async fn ephemeral_member_becomes_permanent_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn reusable_invitation_says_what_it_depends_on() {
+    let cellar = Cellar::start().await;
+    let said = cellar.succeeds("invite --reusable").err;
+    assert!(said.contains("warning: a machine can join only while this node runs"), "{said}");
+    assert!(said.contains("--via") && said.contains("--bootstrap"), "{said}");
+    for line in ["invite --reusable --via fleet.example:4433", "invite"] {
+        let said = cellar.succeeds(line).err;
+        assert!(!said.contains("only while"), "{line}: {said}");
+    }
+    cellar.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn isolated_operator_closes_an_invitation_only_by_force() {
     let cellar = Cellar::start().await;
     cellar.succeeds("invite --name unused --reusable");

@@ -68,6 +68,9 @@ pub(super) async fn run(operator: &mut Operator, args: &InviteArgs) -> Result<Ex
         "admits {admits} within {time}; keep it secret, and pass it to `id-node join`"
     ));
     report_addresses(&text);
+    if args.reusable && args.via.is_empty() {
+        report_dependence(&text);
+    }
     Ok(if replaced == Exit::Ok { secrets.report_unfinished() } else { replaced })
 }
 
@@ -88,6 +91,24 @@ fn report_addresses(text: &str) {
              HOST:PORT` here; HOST is the address of the container's host",
         );
     }
+}
+
+/// Prints which machines must run for the invitation `text` to work. It cannot name the members that
+/// join later, and a machine without the secret finds those only by mDNS.
+fn report_dependence(text: &str) {
+    const UNLESS: &str = "unless mDNS finds another member in its LAN";
+    let Ok((invitation, hosts)) = RosterInvitation::parse_with_hosts(text) else { return };
+    if invitation.peers.len() == 1 && hosts.is_empty() {
+        stderr::warning(&format!("a machine can join only while this node runs, {UNLESS}"));
+    } else {
+        stderr::note(&format!(
+            "a machine can join only while a member runs at one of these addresses, {UNLESS}"
+        ));
+    }
+    stderr::hint(
+        "to let any member admit it, run the members with `--listen-port 4433`, and name them by \
+         DNS or address: `--via HOST:4433` here, or `id-node join --bootstrap HOST:4433`",
+    );
 }
 
 /// Returns each host, socket address and relay once. A relay's URL may contain credentials, so only

@@ -255,8 +255,9 @@ pub(super) fn may_have_used(stored: &Stored, invitation: &RosterInvitation) -> b
 fn with_advice(error: EnrolError) -> anyhow::Error {
     match error {
         EnrolError::Unreachable(_) => anyhow!(
-            "{error}. Check that a member runs and that its UDP port is open in the firewall, or give its \
-             address with --bootstrap HOST:PORT. If all members are behind NAT, forward a port to one, or \
+            "{error}. Check that a member runs there, and that its UDP port is open in the firewall. An \
+             invitation does not name the members that joined after it was made: give the address of any \
+             member with --bootstrap HOST:PORT, or make an invitation with `--via HOST:PORT`. If all members are behind NAT, forward a port to one, or \
              run `id-node config set relay=default` on each, restart them, and make a new \
              invitation with `id-cli invite --name NAME --replace`. If the network has lost its only hub, \
              see \"Recover stranded members\" in docs/guides/machines.md"
