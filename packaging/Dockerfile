@@ -27,8 +27,8 @@ RUN apt-get update \
     && install --directory --mode 700 --owner 65532 --group 65532 /var/lib/id-node
 COPY --from=build /out/id-node /out/id-cli /usr/bin/
 COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/id-node/
-# Both programs use this data directory, as any user.
-ENV ID_NODE_DATA_DIR=/var/lib/id-node ID_CLI_DATA_DIR=/var/lib/id-node
+# Both programs use this data directory, as any user. Setting this variable or ID_DATA_DIR changes it.
+ENV ID_NODE_DATA_DIR=/var/lib/id-node
 VOLUME /var/lib/id-node
 # Numeric, so that runAsNonRoot can be verified without reading /etc/passwd.
 USER 65532:65532

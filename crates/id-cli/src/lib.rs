@@ -34,6 +34,7 @@ mod wrap;
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result};
+use id_client::local::variables;
 
 use crate::{cli::Cli, exit::Exit, usage::explain};
 
@@ -62,6 +63,8 @@ fn parse_and_run() -> ExitCode {
 
 fn run(cli: Cli) -> Exit {
     stderr::init_logs(cli.verbose);
+    let node_dir = variables::dir_in(variables::of_node());
+    node_dir.and_then(|dir| variables::mismatch(&dir)).inspect(|it| stderr::warning(it));
     let exit = stderr::outcome(perform(cli));
     stderr::flush();
     exit

@@ -167,8 +167,9 @@ impl LocalNode {
         let message = format!("{}, and that directory has no node's data", self.missing());
         (!system_service::is_set_up(dir)).then(|| {
             CliError::no_source(message).with_hint(format!(
-                "check --data-dir and ID_CLI_DATA_DIR, or run `id-node init NAME` or `id-node \
-                 join`; --topic {DEFAULT_TOPIC} is the public network"
+                "check --data-dir and {}, or run `id-node init NAME` or `id-node join`; --topic \
+                 {DEFAULT_TOPIC} is the public network",
+                local::variables::of_client()
             ))
         })
     }

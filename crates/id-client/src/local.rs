@@ -14,6 +14,7 @@ mod node;
 mod runtime_file;
 mod secrets;
 pub mod socket;
+pub mod variables;
 
 pub use self::{
     error::DataDirError,
@@ -21,7 +22,8 @@ pub use self::{
     keyring_file::KEYRING,
     location::{
         SERVICE_DIR, SERVICE_RUNTIME_DIR, WINDOWS_DATA, WINDOWS_RUNTIME, as_created,
-        default_data_dir, service_dir, service_dirs, service_runtime_dir, windows_root,
+        default_data_dir, service_dir, service_dirs, service_instance, service_runtime_dir,
+        windows_root,
     },
     node::LocalNode,
     runtime_file::{RuntimeFile, RuntimeFileError},

@@ -45,6 +45,10 @@ pub fn main() -> ExitCode {
         return exit_code(LogFormat::Text, outcome);
     }
     let given = Given::read();
+    if let Some(warning) = cli::target::mismatch(&given) {
+        logging::set_note_format(cli::enrolment::log_format(&given));
+        logging::note(&format!("warning: {warning}"));
+    }
     if let Some(command) = given.enrolment().cloned() {
         return enrol(&command, given);
     }

@@ -8,17 +8,23 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_discovery::daemon::data_dir::{as_created, default_data_dir};
+use id_discovery::{
+    daemon::data_dir::{as_created, default_data_dir},
+    id_client::local::variables::{CLI_DATA_DIR, dir_in},
+};
 use id_proto::Network;
 
 use super::{
     file::{Document, KeyLines},
     given::{Given, Saving},
     items::losses,
-    owner,
+    needs_expansion, owner,
     saved::Saved,
     table::{Options, SETTINGS, Setting},
 };
+
+/// systemd's variable with the data directory.
+pub(super) const STATE_DIRECTORY: &str = "STATE_DIRECTORY";
 
 /// The origin of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -268,8 +274,13 @@ impl Layers {
             return Ok(None);
         }
         let dir = self.options.data_dir.clone().or_else(|| self.given.default_dir.clone());
-        let dir = dir.or_else(default_data_dir).map(as_created);
+        let dir = dir.or_else(dir_of_cli).or_else(default_data_dir).map(as_created);
         dir.map(Some).context("no home directory: use --data-dir or --ephemeral")
+    }
+
+    /// Returns whether a setting or a variable names the data directory.
+    pub fn names_data_dir(&self) -> bool {
+        self.options.data_dir.is_some() || dir_in(STATE_DIRECTORY).or_else(dir_of_cli).is_some()
     }
 
     /// Returns the saved settings, if they apply.
@@ -338,6 +349,15 @@ impl Layers {
         let source = self.sources.iter().find(|it| (setting.is_set)(&it.layer));
         source.filter(|_| (setting.is_set)(&self.options))
     }
+}
+
+/// Returns the directory that the variable of `id-cli` names. It replaces only the user's directory,
+/// so that it cannot give a configured node or a service another identity.
+pub(super) fn dir_of_cli() -> Option<PathBuf> {
+    if dir_in(STATE_DIRECTORY).is_some() {
+        return None;
+    }
+    dir_in(CLI_DATA_DIR).filter(|dir| !needs_expansion(dir))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::{ffi::OsString, fmt, path::Path};
 
 use clap::{Arg, ArgMatches, Command, FromArgMatches};
+use id_discovery::id_client::local::variables;
 use serde_json::Value;
 
 use super::{
@@ -41,6 +42,9 @@ impl Setting {
 
     /// Returns the variable. That of a former name counts only if no other is set.
     pub(super) fn variable(&self) -> String {
+        if self.key == "data-dir" {
+            return variables::of_node().to_owned();
+        }
         let [(new, new_value), (old, old_value)] = self.variables();
         if old_value.is_some() && new_value.is_none() { old } else { new }
     }

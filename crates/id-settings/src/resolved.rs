@@ -14,6 +14,7 @@ use id_discovery::{
         data_dir::{last_network, pending_enrolment},
         parse_dns_names,
     },
+    id_client::local::variables::CLI_DATA_DIR,
 };
 use id_proto::{
     DEFAULT_TOPIC, HostPort, Network, PeerRef, Seed, Tags, iroh_base::EndpointAddr,
@@ -24,7 +25,7 @@ use super::{
     access, bootstrap_list, check_admitted, check_paths,
     given::Given,
     http_address::{HostNames, Listen},
-    layers::{Layers, Origin},
+    layers::{Layers, Origin, STATE_DIRECTORY, dir_of_cli},
     log::{LogFormat, LogLevel},
     network::{
         CREDENTIALS_DIRECTORY, accepted, check_public_on_purpose, check_tickets, credential,
@@ -326,6 +327,9 @@ impl Settings {
             ("data-dir", Origin::Default) if is_set(STATE_DIRECTORY) => {
                 Origin::Manager(STATE_DIRECTORY)
             }
+            ("data-dir", Origin::Default) if dir_of_cli().is_some() => {
+                Origin::Variable(CLI_DATA_DIR.to_owned())
+            }
             ("topic-secret", Origin::Default) if !has_secret && has_credential() => {
                 Origin::Manager(CREDENTIALS_DIRECTORY)
             }
@@ -384,8 +388,6 @@ impl Settings {
         }
     }
 }
-
-const STATE_DIRECTORY: &str = "STATE_DIRECTORY";
 
 fn has_credential() -> bool {
     credential().is_ok_and(|file| file.is_some())

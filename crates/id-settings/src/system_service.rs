@@ -20,18 +20,24 @@ pub fn runtime_dir() -> PathBuf {
     local::service_runtime_dir()
 }
 
-/// Returns the configuration file of the system's service.
-pub fn config_file() -> PathBuf {
+/// Returns the configuration file of the service that has `data_dir`.
+pub fn config_file(data_dir: &Path) -> PathBuf {
     let dir = if cfg!(windows) { WindowsDir::Config.path() } else { "/etc/id-node".into() };
-    dir.join("id-node.toml")
+    dir.join(format!("{}.toml", instance(data_dir).as_deref().unwrap_or("id-node")))
 }
 
-/// Returns the file from which the system's service receives a shared secret.
-pub fn credential_file() -> PathBuf {
-    match cfg!(windows) {
-        true => WindowsDir::Config.path().join("topic-secret"),
-        false => "/etc/credstore/id-node.topic-secret".into(),
+/// Returns the file from which the service that has `data_dir` receives a shared secret.
+pub fn credential_file(data_dir: &Path) -> PathBuf {
+    match instance(data_dir) {
+        Some(name) => format!("/etc/credstore/id-node@{name}.topic-secret").into(),
+        None if cfg!(windows) => WindowsDir::Config.path().join("topic-secret"),
+        None => "/etc/credstore/id-node.topic-secret".into(),
     }
+}
+
+/// Returns `NAME` if `data_dir` leads to the directory of the systemd unit `id-node@NAME`.
+fn instance(data_dir: &Path) -> Option<String> {
+    local::service_instance(&data_dir.canonicalize().ok()?).map(str::to_owned)
 }
 
 /// Returns whether a node has run in `dir`, or `init` or `join` was tried on it.

@@ -192,6 +192,7 @@ const MONITORING: &str = "Monitoring";
 table! {
     /// Directory for the node's identity and state
     /// [default: $STATE_DIRECTORY, else the user's data directory]
+    /// ID_DATA_DIR selects it for id-cli too, and takes precedence over ID_NODE_DATA_DIR.
     "data-dir" => data_dir: FilePath, value("DIR"), common(), saved_by(SavedBy::None), diagnosed();
 
     /// Store nothing on disk; use a new identity at every start

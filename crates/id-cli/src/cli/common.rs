@@ -3,7 +3,7 @@
 use std::{path::PathBuf, str::FromStr, time::Duration};
 
 use clap::{Args, builder::BoolishValueParser};
-use id_client::id_proto::ParsePeerError;
+use id_client::{id_proto::ParsePeerError, local::variables};
 use id_discovery::{Relay, daemon::parse_dns_names};
 
 use super::NodeArg;
@@ -48,8 +48,9 @@ pub(crate) struct NetworkArgs {
 
     /// Data directory of this machine's node
     ///
-    /// Defaults to $STATE_DIRECTORY, else the user's data directory, else that of the service.
-    #[arg(long, value_name = "DIR", env = "ID_CLI_DATA_DIR", hide_env_values = true)]
+    /// Defaults to $ID_DATA_DIR, $ID_CLI_DATA_DIR, $ID_NODE_DATA_DIR or $STATE_DIRECTORY, else the
+    /// user's data directory, else that of the service.
+    #[arg(long, value_name = "DIR", env = variables::of_client(), hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
 
     /// Fail unless this machine's node runs, and use no other network

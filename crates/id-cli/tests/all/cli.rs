@@ -238,6 +238,28 @@ fn version_names_release_and_commit() {
 }
 
 #[test]
+fn variables_select_one_data_dir_for_both_programs() {
+    const ALL: &str = "ID_DATA_DIR";
+    const NODE: &str = "ID_NODE_DATA_DIR";
+    const CLI: &str = "ID_CLI_DATA_DIR";
+    for (set, chosen, warns) in [
+        (&[ALL][..], ALL, false),
+        (&[NODE], NODE, false),
+        (&[CLI], CLI, false),
+        (&[ALL, NODE, CLI], ALL, false),
+        (&[NODE, CLI], CLI, true),
+    ] {
+        let home = home();
+        let mut command = id_cli(home.path(), ["status"]);
+        command.envs(set.iter().map(|it| (it, home.path().join(it))));
+        let ended = support::run(command);
+        let looked_into = format!("looked into {}", text(&home.path().join(chosen)));
+        assert!(ended.err.contains(&looked_into), "{set:?}: {}", ended.err);
+        assert_eq!(ended.err.contains("but id-cli uses"), warns, "{set:?}");
+    }
+}
+
+#[test]
 fn data_dir_before_the_subcommand_beats_its_variable() {
     let home = home();
     let dir = home.path().join("by-flag");

@@ -107,10 +107,8 @@ fn image_has_numeric_user_and_stop_signal() {
     assert!(last("USER") > last("COPY") && last("USER") > last("RUN"), "who is root installs");
     assert_eq!(all(&instructions, "ENTRYPOINT"), ["[\"id-node\"]"]);
     let data = all(&instructions, "VOLUME")[0];
-    for variable in ["ID_NODE_DATA_DIR", "ID_CLI_DATA_DIR"] {
-        let set = format!("{variable}={data}");
-        assert!(all(&instructions, "ENV").iter().any(|env| env.contains(&set)), "{set}");
-    }
+    let set = format!("ID_NODE_DATA_DIR={data}");
+    assert!(all(&instructions, "ENV").iter().any(|env| env.contains(&set)), "{set}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -120,7 +118,7 @@ async fn health_check_detects_node_in_any_network() {
     assert_eq!(program, "id-cli");
     let run = |data_dir: &Path| {
         let mut command = support::id_cli(data_dir, args);
-        command.env("ID_CLI_DATA_DIR", data_dir);
+        command.env("ID_NODE_DATA_DIR", data_dir);
         support::run(command)
     };
     for network in [Network::public(), Network::derive("office", "hunter2-hunter2").unwrap()] {

@@ -72,6 +72,22 @@ pub fn service_runtime_dir() -> PathBuf {
     if cfg!(windows) { windows_root().join(WINDOWS_RUNTIME) } else { SERVICE_RUNTIME_DIR.into() }
 }
 
+/// Returns `NAME` if `data_dir` is that of the systemd unit `id-node@NAME`.
+pub fn service_instance(data_dir: &Path) -> Option<&str> {
+    // systemd keeps the directory of a dynamic user in `private`, and links to it.
+    let parents = ["/var/lib", "/var/lib/private"].map(Path::new);
+    let name = data_dir.file_name()?.to_str()?.strip_prefix("id-node@")?;
+    parents.contains(&data_dir.parent()?).then_some(name)
+}
+
+/// Returns the runtime directory of the service that has `data_dir`, if there is such a service.
+pub(super) fn runtime_dir_of(data_dir: &Path) -> Option<PathBuf> {
+    match service_instance(data_dir) {
+        Some(name) => Some(format!("{SERVICE_RUNTIME_DIR}@{name}").into()),
+        None => (data_dir == service_dir()).then(service_runtime_dir),
+    }
+}
+
 /// Returns the data directories of the system's service and of Homebrew's, in search order.
 pub fn service_dirs() -> Vec<PathBuf> {
     // Homebrew starts programs through symbolic links, which macOS does not resolve here.
@@ -95,6 +111,20 @@ fn homebrew_data_dirs(program: Option<&Path>, defaults: &[&str]) -> Vec<PathBuf>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn only_services_have_a_runtime_directory() {
+        for (data_dir, expected) in [
+            ("/var/lib/id-node", Some("/run/id-node")),
+            ("/var/lib/id-node@work/", Some("/run/id-node@work")),
+            ("/var/lib/private/id-node@work", Some("/run/id-node@work")),
+            ("/var/lib/id-node-pod", None),
+            ("/home/ash/id-node@work", None),
+        ] {
+            assert_eq!(runtime_dir_of(data_dir.as_ref()), expected.map(Into::into), "{data_dir}");
+        }
+    }
 
     #[test]
     fn homebrew_prefix_of_the_program_comes_first() {

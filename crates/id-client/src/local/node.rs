@@ -17,9 +17,11 @@ use super::{
     is_set_up,
     keyring_file::{KeyringFile, keyring},
     last_network,
+    location::runtime_dir_of,
     lock::is_locked,
     service_dir, service_dirs, service_runtime_dir,
     socket::{Audience, Socket},
+    variables,
 };
 use crate::{AskError, Client, FailKind};
 
@@ -39,13 +41,17 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    /// Finds the node in `data_dir`, if given. Otherwise searches the default data directory, the
-    /// services' data directories and the service's runtime directory, in this order. If no node is
-    /// running, prefers a directory that was set up. Blocks while a node is starting.
+    /// Finds the node in `data_dir`, or in the directory that the [`variables`] name. Otherwise
+    /// searches the default data directory, the services' data directories and the service's runtime
+    /// directory, in this order. If no node is running, prefers a directory that was set up. Blocks
+    /// while a node is starting.
     pub fn find(data_dir: Option<&Path>) -> Result<Self, RuntimeFileError> {
-        let own =
-            Self::in_dir(data_dir.map(|dir| as_created(dir.to_owned())).or_else(default_data_dir))?;
-        if data_dir.is_some() || own.runs() {
+        let named = data_dir.map(Path::to_owned);
+        if let Some(dir) = named.or_else(|| variables::dir_in(variables::of_client())) {
+            return Self::in_named_dir(&as_created(dir));
+        }
+        let own = Self::in_dir(default_data_dir())?;
+        if own.runs() {
             return Ok(own);
         }
         let service = service_dirs()
@@ -58,6 +64,15 @@ impl LocalNode {
             Some(Self { data_dir: Some(dir), runtime: None })
         };
         Ok(service.or_else(published).or_else(stopped).unwrap_or(own))
+    }
+
+    /// Looks in `dir`, and for a service also in its runtime directory, which all users may read.
+    fn in_named_dir(dir: &Path) -> Result<Self, RuntimeFileError> {
+        let found = Self::in_dir(Some(dir.to_owned()));
+        if found.as_ref().is_ok_and(Self::runs) {
+            return found;
+        }
+        runtime_dir_of(dir).and_then(|it| Self::published(&it, dir)).map_or(found, Ok)
     }
 
     /// Reads the service's world-readable runtime file. The service manager removes it on exit.
@@ -120,7 +135,11 @@ impl LocalNode {
         // The socket is beside the `node.json` that this user has read.
         let is_published =
             audience == Audience::Guests && !data_dir.join(RuntimeFile::NAME).exists();
-        let dir = if is_published { service_runtime_dir() } else { data_dir.clone() };
+        let dir = if is_published {
+            runtime_dir_of(data_dir).unwrap_or_else(service_runtime_dir)
+        } else {
+            data_dir.clone()
+        };
         Socket::find(dir, runtime, audience).await
     }
 

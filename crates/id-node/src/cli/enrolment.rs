@@ -103,7 +103,7 @@ impl Plan {
                 let path = Settings::data_dir_of(&chosen)
                     .context("--ephemeral: there is nothing to leave")?;
                 if target::is_service(&path) {
-                    ensure_service_stays_out()?;
+                    ensure_service_stays_out(&path)?;
                 }
                 Ok(Self::Leave {
                     path,
@@ -195,12 +195,12 @@ fn leave(path: &Path, confirmation: Confirmation) -> Result<()> {
 }
 
 /// Fails if the service's own settings hold a secret, with which it would enter the network again.
-fn ensure_service_stays_out() -> Result<()> {
-    let layers = Given::of_options(target::service_config(), Default::default()).with_file()?;
+fn ensure_service_stays_out(dir: &Path) -> Result<()> {
+    let layers = Given::of_options(target::service_config(dir), Default::default()).with_file()?;
     let has_secret =
         layers.options.topic_secret.is_some() || layers.options.topic_secret_file.is_some();
-    let credential = Some(system_service::credential_file()).filter(|file| file.exists());
-    match credential.or_else(|| target::service_config().filter(|_| has_secret)) {
+    let credential = Some(system_service::credential_file(dir)).filter(|file| file.exists());
+    match credential.or_else(|| target::service_config(dir).filter(|_| has_secret)) {
         Some(file) => bail!(
             "the service would enter the network again with the secret from {}: remove that first",
             file.display()

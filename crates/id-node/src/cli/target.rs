@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
+use id_client::local::{service_instance, variables};
 use id_discovery::daemon::{
     data_dir::{RuntimeFile, is_locked, is_used},
     enrolment::Stored,
 };
-use id_settings::{Given, Settings, system_service};
+use id_settings::{Given, Origin, Settings, system_service};
 
 /// Returns the settings of the node that `config` means: a running one, else the only one that was
 /// set up. The user's own comes first, as for `id-cli`.
@@ -19,7 +20,7 @@ use id_settings::{Given, Settings, system_service};
 pub(crate) fn for_config(given: &Given) -> Result<Given> {
     let Some(own) = default_dir(given) else {
         return Ok(match Settings::data_dir_of(given).filter(|dir| is_service(dir)) {
-            Some(dir) => given.for_service(dir, service_config()),
+            Some(dir) => given.for_service(dir.clone(), service_config(&dir)),
             None => given.clone(),
         });
     };
@@ -68,28 +69,38 @@ pub(crate) fn passed_over(given: &Given) -> Option<PathBuf> {
     dirs.next().or_else(system_service::hidden_data_dir).filter(|dir| *dir != own)
 }
 
-/// Returns whether `dir` is the data directory of the system's service.
+/// Returns whether `dir` is the data directory of the system's service, or of an instance of its
+/// template.
 pub(crate) fn is_service(dir: &Path) -> bool {
-    dir.canonicalize()
-        .is_ok_and(|dir| system_service::data_dir().canonicalize().is_ok_and(|it| it == dir))
+    dir.canonicalize().is_ok_and(|dir| {
+        service_instance(&dir).is_some()
+            || system_service::data_dir().canonicalize().is_ok_and(|it| it == dir)
+    })
 }
 
-/// Returns the service's configuration file, if it has one.
-pub(crate) fn service_config() -> Option<PathBuf> {
-    Some(system_service::config_file()).filter(|file| file.exists())
+/// Returns the configuration file of the service in `dir`, if it has one.
+pub(crate) fn service_config(dir: &Path) -> Option<PathBuf> {
+    Some(system_service::config_file(dir)).filter(|file| file.exists())
+}
+
+/// Returns a warning if `id-cli` would act on another directory, unless a flag names this one.
+pub(crate) fn mismatch(given: &Given) -> Option<String> {
+    if given.with_file().ok()?.origin("data-dir") == Origin::Flag {
+        return None;
+    }
+    variables::mismatch(&Settings::data_dir_of(given)?)
 }
 
 /// Returns the data directory if no setting and no service manager names one.
 fn default_dir(given: &Given) -> Option<PathBuf> {
-    let is_named = given.with_file().ok()?.options.data_dir.is_some()
-        || std::env::var_os("STATE_DIRECTORY").is_some_and(|it| !it.is_empty());
+    let is_named = given.with_file().ok()?.names_data_dir();
     Settings::data_dir_of(given).filter(|_| !is_named)
 }
 
 /// Returns the data directory and the settings of each service that the machine may have.
 fn services(given: &Given) -> Vec<(PathBuf, Given)> {
     let resolve = |dir: PathBuf| {
-        let config = service_config().filter(|_| dir == system_service::data_dir());
+        let config = service_config(&dir).filter(|_| dir == system_service::data_dir());
         let service = given.for_service(dir.clone(), config);
         (Settings::data_dir_of(&service).unwrap_or(dir), service)
     };

@@ -391,3 +391,27 @@ async fn refused_enrolment_does_not_block_a_public_node() {
     at(used.path()).args(["join", "nonsense"]).run().await.assert_code(2);
     assert_eq!(at(used.path()).arg("serve").start().await.said("network"), "public");
 }
+
+#[tokio::test]
+async fn variables_select_one_data_dir_for_both_programs() {
+    const ALL: &str = "ID_DATA_DIR";
+    const NODE: &str = "ID_NODE_DATA_DIR";
+    const CLI: &str = "ID_CLI_DATA_DIR";
+    for (set, chosen, warns) in [
+        (&[ALL][..], ALL, false),
+        (&[NODE], NODE, false),
+        (&[CLI], CLI, false),
+        (&[ALL, NODE, CLI], ALL, false),
+        (&[NODE, CLI], NODE, true),
+        (&["STATE_DIRECTORY", CLI], "STATE_DIRECTORY", true),
+    ] {
+        let home = tempfile::tempdir().unwrap();
+        let node = set.iter().fold(id_node(), |node, it| node.env(it, text(&home.path().join(it))));
+        let ended = node.args(["config", "set", "name=work"]).run().await;
+        assert_eq!(ended.assert_code(0).stderr.contains("but id-cli uses"), warns, "{set:?}");
+        for variable in set {
+            let is_changed = home.path().join(variable).join("saved.toml").exists();
+            assert_eq!(is_changed, *variable == chosen, "{variable} of {set:?}");
+        }
+    }
+}
