@@ -58,7 +58,10 @@ pub(super) fn install_packages(packages: &Path) -> Result<()> {
         .split_once("\n\n")
         .context("expected two groups of commands")?;
     let purge = "dpkg --purge id-node id-cli; test ! -e /var/lib/private/id-node";
-    boot(packages, &[install, FOUND, set_up, LIST, purge])
+    let instance = commands(DEPLOYMENT, "## Several networks")?;
+    let invite = "id-cli --data-dir /cellar invite --name laptop >work.invitation";
+    let is_purged = "test ! -e /var/lib/private/id-node@work; test ! -e /run/id-node@work";
+    boot(packages, &[install, FOUND, set_up, LIST, invite, instance, purge, is_purged])
 }
 
 /// Returns the first shell block under a heading.

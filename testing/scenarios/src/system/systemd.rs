@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use id_harness::project::{Binaries, Project, capture};
 
 const UNIT: &str = "packaging/systemd/id-node.service";
+const TEMPLATE: &str = "packaging/systemd/id-node@.service";
 /// The unit that runs a handler, and the page that has one.
 const WATCH_UNIT: &str = "packaging/systemd/id-watch.service";
 const GUIDE: &str = "docs/guides/monitoring.md";
@@ -28,6 +29,8 @@ pub fn verify(project: &Project) -> Result<()> {
     let node = binaries.node.to_str().context("an odd directory")?;
     ensure!(text.contains(INSTALLED), "the unit doesn't start {INSTALLED}");
     fs::write(&unit, text.replace(INSTALLED, node))?;
+    let template = fs::read_to_string(project.root.join(TEMPLATE))?;
+    ensure!(directives(&text) == directives(&as_plain_unit(&template)), "the two units differ");
 
     let mut verify = Command::new("systemd-analyze");
     let verified = verify
@@ -44,6 +47,16 @@ pub fn verify(project: &Project) -> Result<()> {
     let judged = capture(security.arg(&unit)).context("the unit is too exposed")?;
     println!("{}", judged.lines().last().unwrap_or_default());
     Ok(())
+}
+
+fn directives(unit: &str) -> Vec<&str> {
+    unit.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
+}
+
+/// Removes what is particular to an instance from the template.
+fn as_plain_unit(template: &str) -> String {
+    let text = template.replace("User=id-node-%i", "").replace("%i.toml", "id-node.toml");
+    text.replace("@%i", "").replace(" %i", "")
 }
 
 /// Runs the unit under systemd, in a container with an in-memory copy of this system and no network.
@@ -94,6 +107,7 @@ impl Stage {
         }
         let units = Path::new("/etc/systemd/system");
         stage.show(&project.root.join(UNIT), &units.join("id-node.service"));
+        stage.show(&project.root.join(TEMPLATE), &units.join("id-node@.service"));
         stage.show(&project.root.join(WATCH_UNIT), &units.join("id-watch.service"));
         stage.write("monitoring.md", &fs::read_to_string(project.root.join(GUIDE))?)?;
         for (name, text) in [("look.target", TARGET), ("look.service", LOOK)] {

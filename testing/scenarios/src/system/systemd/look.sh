@@ -125,6 +125,25 @@ has_tags() { id-cli status | grep -q '^tags: role=db, svc.ssh'; }
 systemctl restart id-node
 eventually has_tags; is "and keeps its settings across a restart" $?
 
+# Two instances of the template beside the plain unit, each the hub of its own network.
+! systemctl start id-node@mistyped; is "an instance needs its configuration file" $?
+for name in work lab; do
+    : > /etc/id-node/$name.toml
+    ID_DATA_DIR=/var/lib/id-node@$name id-node init $name --name at-$name --no-start
+done
+systemctl start id-node@work id-node@lab; is "two instances start beside it" $?
+users=$(for unit in id-node id-node@work id-node@lab; do systemctl show $unit --property UID --value; done | sort -u)
+[ "$(echo "$users" | wc -l)" = 3 ]; is "each as its own user" $?
+! journalctl --unit 'id-node@*' | grep -q relay_not_served; is "on ports of its own" $?
+is_named attic; is "the plain unit stays the default" $?
+export ID_DATA_DIR=/var/lib/id-node@work
+is_named at-work; is "root selects an instance" $?
+as_user id-cli status | grep -q '^name: at-work$'; is "and so do other users" $?
+id-node config set tag site=work 2>&1 | grep -q 'applied'; is "the instance applies a change" $?
+unset ID_DATA_DIR
+has_tags && ! id-cli status | grep -q site=work; is "which the plain unit does not get" $?
+systemctl stop id-node@work id-node@lab
+
 # The guide's handler under its unit, with a wait of one second for a machine that has stopped.
 sed -n '/^#!.bin.sh$/,/^esac$/p' /stage/monitoring.md | sed 's/sleep 600/sleep 1/' > /etc/id-node/on-event.sh
 chmod 755 /etc/id-node /etc/id-node/on-event.sh
@@ -144,5 +163,5 @@ systemctl stop id-node
 eventually has_logged "this machine's node has stopped"; is "and the end of the node" $?
 systemctl stop id-watch
 [ "$(systemctl show id-watch --property Result --value)" = success ]; is "and stops" $?
-journalctl --unit id-node --unit id-watch --no-pager --output cat >&2
+journalctl --unit id-node --unit 'id-node@*' --unit id-watch --no-pager --output cat >&2
 echo done
