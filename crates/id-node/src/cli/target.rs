@@ -85,7 +85,10 @@ pub(crate) fn service_config(dir: &Path) -> Option<PathBuf> {
 
 /// Returns a warning if `id-cli` would act on another directory, unless a flag names this one.
 pub(crate) fn mismatch(given: &Given) -> Option<String> {
-    if given.with_file().ok()?.origin("data-dir") == Origin::Flag {
+    // `id-node` obeys the other variables, so only this one justifies reading the configuration file.
+    if variables::of_client() != variables::CLI_DATA_DIR
+        || given.with_file().ok()?.origin("data-dir") == Origin::Flag
+    {
         return None;
     }
     variables::mismatch(&Settings::data_dir_of(given)?)
