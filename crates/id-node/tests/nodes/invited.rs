@@ -148,6 +148,22 @@ async fn each_network_of_an_endpoint_follows_its_own_roster() {
 }
 
 #[tokio::test]
+async fn ephemeral_member_at_a_host_admits_while_the_inviter_is_off() {
+    lab(async |lab| {
+        let office = Office::with_roster(lab, "office").await;
+        let invitation = office.invite("worker", Some(3600)).await;
+        let first = App::start(Discovery::invited(lab.endpoint().await, invitation.clone())).await;
+        office.node.shutdown().await;
+
+        let host = first.id.endpoint().bound_sockets()[0].to_string().parse().unwrap();
+        let second = Discovery::invited(lab.endpoint().await, invitation).seeds([host]);
+        let second = App::start(second).await;
+        awaited("it is listed", first.id.find(|peer| peer.id == second.id.id())).await;
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn unusable_invitations_fail_the_start() {
     lab(async |lab| {
         let office = Office::with_roster(lab, "office").await;
