@@ -90,8 +90,11 @@ impl Discovery {
         timeout: Option<Duration>,
     ) -> Result<Peer> {
         let is_match = move |peer: &id_discovery::Peer| {
-            let name = |key| peer.announcement().name.as_deref().filter(|_| key == "name");
-            tags.iter().all(|(key, value)| peer.tag(key).or(name(key)) == Some(value))
+            tags.iter().all(|(key, value)| match (peer.tag(key), peer.name()) {
+                (Some(tag), _) => tag == value,
+                (None, Some(name)) => key == "name" && id_discovery::id_client::id_proto::is_same_name(name, value),
+                (None, None) => false,
+            })
         };
         let found = self.node.call(|node| async move {
             let found = node.find_within(timeout.unwrap_or(Duration::MAX), is_match).await;

@@ -99,7 +99,7 @@ pub(crate) enum ServiceCommand {
 #[derive(Debug, Args)]
 pub(crate) struct LocalArgs {
     /// Data directory of this machine's node
-    #[arg(long, value_name = "DIR", env = "ID_CLI_DATA_DIR", hide_env_values = true)]
+    #[arg(long, value_name = "DIR", env = id_client::local::variables::of_client(), hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
 
     /// Fail unless this machine's node runs, as this command always does

@@ -250,13 +250,14 @@ impl Peers {
 
     /// Records a new identity, which replaces the gone peers of its name.
     fn on_newcomer(&mut self, entry: &Entry, now: Duration) {
-        let name = &entry.announcement.name;
-        if !self.is_private || name.is_none() {
+        let Some(name) = &entry.announcement.name else { return };
+        if !self.is_private {
             return;
         }
         self.newcomers.insert(entry, self.has_ever_synced().then_some(now));
         let departed = self.select(RecordState::is_departed).map(Record::entry);
-        let namesakes = departed.filter(|it| it.announcement.name == *name);
+        let is_same = |other: &str| id_proto::is_same_name(other, name);
+        let namesakes = departed.filter(|it| it.announcement.name.as_deref().is_some_and(is_same));
         for peer in namesakes.map(|it| it.node_id()).collect::<Vec<_>>() {
             self.apply(&peer, Evidence::Successor, now);
         }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
+pub use id_proto::name_key;
 use id_proto::{iroh_base::PublicKey, limits::MAX_NAME_LEN};
 
 /// The number of hex digits of the node id in a generated name. Origin: 99 of 100 networks with
@@ -10,11 +11,6 @@ const SUFFIX_LEN: usize = 8;
 /// The fewest hex digits with which a name can be mistaken for a node id. Origin: `id-cli` accepts
 /// no shorter prefix of an id.
 const MIN_PREFIX_LEN: usize = 4;
-
-/// Returns the form in which names are compared. Host names ignore case and a final dot.
-pub fn name_key(name: &str) -> String {
-    name.trim().trim_end_matches('.').to_lowercase()
-}
 
 /// A member's claim to a name. The smallest claim wins.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]

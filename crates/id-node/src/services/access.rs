@@ -48,7 +48,7 @@ impl Identity {
 }
 
 pub(super) fn is_same(name: Option<&str>, other: &str) -> bool {
-    name.is_some_and(|name| name_key(name) == name_key(other))
+    name.is_some_and(|name| id_proto::is_same_name(name, other))
 }
 
 /// Returns the entries of `list` that match no member and no open invitation. Without a roster,

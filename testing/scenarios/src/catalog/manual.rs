@@ -12,6 +12,7 @@ const EXEMPT: &[[&str; 4]] = &[
     ["guides/install",       "From source",        "",                        "builds for minutes; `cargo xtask package` installs from source"],
     ["guides/install",       "From a release",     "",                        "executed by `cargo xtask package`"],
     ["guides/deployment",    "Debian package",     "",                        "executed by `cargo xtask package`"],
+    ["guides/deployment",    "Several networks",   "",                        "likewise"],
     ["guides/containers",    "Docker",             "",                        "executed by testing/containers/run"],
     ["guides/containers",    "A bridge network",   "",                        "likewise"],
     ["guides/containers",    "Kubernetes",         "",                        "needs Kubernetes; testing/containers/run plays the manifest"],

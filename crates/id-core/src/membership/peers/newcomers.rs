@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use id_proto::iroh_base::PublicKey;
+use id_proto::{iroh_base::PublicKey, name_key};
 
 use crate::membership::Entry;
 
@@ -30,16 +30,16 @@ struct Newcomer {
 impl Newcomers {
     pub(super) fn insert(&mut self, entry: &Entry, joined_at: Option<Duration>) {
         if let Some(name) = &entry.announcement.name {
-            self.0.insert(name.clone(), Newcomer { id: entry.node_id(), joined_at });
+            self.0.insert(name_key(name), Newcomer { id: entry.node_id(), joined_at });
         }
     }
 
     /// Removes a peer that has gone or changed its name.
     pub(super) fn remove(&mut self, entry: &Entry) {
         if let Some(name) = &entry.announcement.name
-            && self.0.get(name).is_some_and(|it| it.id == entry.node_id())
+            && self.0.get(&name_key(name)).is_some_and(|it| it.id == entry.node_id())
         {
-            self.0.remove(name);
+            self.0.remove(&name_key(name));
         }
     }
 
@@ -54,7 +54,7 @@ impl Newcomers {
         if let Some(name) = &entry.announcement.name
             && self.namesake(entry).is_some_and(has_overlapped)
         {
-            self.0.remove(name);
+            self.0.remove(&name_key(name));
         }
     }
 
@@ -75,6 +75,7 @@ impl Newcomers {
     }
 
     fn namesake(&self, entry: &Entry) -> Option<&Newcomer> {
-        self.0.get(entry.announcement.name.as_ref()?).filter(|it| it.id != entry.node_id())
+        let name = entry.announcement.name.as_ref()?;
+        self.0.get(&name_key(name)).filter(|it| it.id != entry.node_id())
     }
 }
