@@ -6,6 +6,7 @@
 
 mod error;
 pub mod files;
+mod host;
 pub mod keyring_file;
 mod location;
 pub mod lock;
@@ -13,13 +14,16 @@ mod node;
 mod runtime_file;
 mod secrets;
 pub mod socket;
+pub mod variables;
 
 pub use self::{
     error::DataDirError,
+    host::{host_name, other_host},
     keyring_file::KEYRING,
     location::{
         SERVICE_DIR, SERVICE_RUNTIME_DIR, WINDOWS_DATA, WINDOWS_RUNTIME, as_created,
-        default_data_dir, service_dir, service_dirs, service_runtime_dir, windows_root,
+        default_data_dir, service_dir, service_dirs, service_instance, service_runtime_dir,
+        windows_root,
     },
     node::LocalNode,
     runtime_file::{RuntimeFile, RuntimeFileError},

@@ -14,17 +14,18 @@ use id_discovery::{
         data_dir::{last_network, pending_enrolment},
         parse_dns_names,
     },
+    id_client::local::variables::CLI_DATA_DIR,
 };
 use id_proto::{
     DEFAULT_TOPIC, HostPort, Network, PeerRef, Seed, Tags, iroh_base::EndpointAddr,
-    limits::INTERVAL_SECS,
+    limits::INTERVAL_SECS, name_key,
 };
 
 use super::{
     access, bootstrap_list, check_admitted, check_paths,
     given::Given,
     http_address::{HostNames, Listen},
-    layers::{Layers, Origin},
+    layers::{Layers, Origin, STATE_DIRECTORY, dir_of_cli},
     log::{LogFormat, LogLevel},
     network::{
         CREDENTIALS_DIRECTORY, accepted, check_public_on_purpose, check_tickets, credential,
@@ -326,6 +327,9 @@ impl Settings {
             ("data-dir", Origin::Default) if is_set(STATE_DIRECTORY) => {
                 Origin::Manager(STATE_DIRECTORY)
             }
+            ("data-dir", Origin::Default) if dir_of_cli().is_some() => {
+                Origin::Variable(CLI_DATA_DIR.to_owned())
+            }
             ("topic-secret", Origin::Default) if !has_secret && has_credential() => {
                 Origin::Manager(CREDENTIALS_DIRECTORY)
             }
@@ -385,8 +389,6 @@ impl Settings {
     }
 }
 
-const STATE_DIRECTORY: &str = "STATE_DIRECTORY";
-
 fn has_credential() -> bool {
     credential().is_ok_and(|file| file.is_some())
 }
@@ -434,7 +436,14 @@ fn name(name: Option<String>, network: &Network) -> Result<Option<String>> {
 
 fn machine_name() -> Option<String> {
     let name = gethostname::gethostname().into_string().ok()?;
-    Some(name).filter(|name| check_name(name).is_ok() && name != "localhost")
+    Some(name).filter(|name| check_name(name).is_ok() && !is_placeholder(name))
+}
+
+/// Returns whether `host_name` is that of a machine that has not been named.
+fn is_placeholder(host_name: &str) -> bool {
+    const PLACEHOLDERS: [&str; 5] =
+        ["localhost", "localhost4", "localhost6", "ip6-localhost", "(none)"];
+    name_key(host_name).split('.').next().is_some_and(|label| PLACEHOLDERS.contains(&label))
 }
 
 fn announce_interval(secs: u32) -> Result<Duration> {
@@ -508,6 +517,16 @@ mod tests {
     fn settings(flags: &str) -> Settings {
         let line = format!("id-node --ephemeral --topic lab --topic-secret s {flags}");
         Settings::new(&Given::of(line.split_whitespace().map(Into::into))).unwrap()
+    }
+
+    #[test]
+    fn placeholders_are_told_from_host_names() {
+        for name in ["localhost", "LocalHost.localdomain", "localhost6.localdomain6", "(none)"] {
+            assert!(is_placeholder(name), "{name}");
+        }
+        for name in ["attic", "attic.localdomain", "localhost-2"] {
+            assert!(!is_placeholder(name), "{name}");
+        }
     }
 
     #[test]
