@@ -10,6 +10,7 @@ use id_client::{
     id_proto::{
         Network, PeerRef,
         iroh_base::{EndpointAddr, PublicKey, TransportAddr},
+        name_key,
     },
     internals::{Directory, NameError},
 };
@@ -114,14 +115,14 @@ impl Known {
     /// Returns each node's reference, as typed and as displayed. A name is used only if it is
     /// unique and needs no quoting.
     pub(crate) fn words(&self) -> impl Iterator<Item = (String, String)> {
-        let mut n_called: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut n_called: BTreeMap<String, usize> = BTreeMap::new();
         for name in self.0.names().filter_map(|(_, name)| name) {
-            *n_called.entry(name).or_default() += 1;
+            *n_called.entry(name_key(name)).or_default() += 1;
         }
         self.0.names().map(move |(id, name)| {
             let by_id = format!("{MARK}{}", short_id(id));
             match name {
-                Some(name) if is_plain(name) && n_called[name] == 1 => {
+                Some(name) if is_plain(name) && n_called[&name_key(name)] == 1 => {
                     (format!("{MARK}{name}"), format!("{MARK}{name}"))
                 }
                 Some(name) => (by_id.clone(), format!("{by_id} ({})", sanitize::text(name))),

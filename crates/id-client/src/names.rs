@@ -11,6 +11,7 @@ use std::{
 use id_proto::{
     Network, NetworkTag, Peer, PeerRef, PeerState, Seed, Ticket,
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
+    is_same_name,
     limits::MAX_ADDRS,
 };
 
@@ -274,7 +275,7 @@ impl NameMatch {
         let is_prefix = called.len() >= MIN_DIGITS && id.starts_with(&called.to_lowercase());
         if is_prefix && called.len() >= LONG_PREFIX_DIGITS {
             Some(Self::LongPrefix)
-        } else if name == Some(called) && !is_id(called) {
+        } else if name.is_some_and(|it| is_same_name(it, called)) && !is_id(called) {
             Some(Self::Name)
         } else {
             is_prefix.then_some(Self::ShortPrefix)

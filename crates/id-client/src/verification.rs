@@ -6,7 +6,7 @@ use std::{
     thread,
 };
 
-use id_proto::{PeersPage};
+use id_proto::PeersPage;
 use tokio::sync::Semaphore;
 
 use crate::entry::{Validator, VerifiedEntry};

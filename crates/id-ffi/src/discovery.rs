@@ -92,7 +92,9 @@ impl Discovery {
         let is_match = move |peer: &id_discovery::Peer| {
             tags.iter().all(|(key, value)| match (peer.tag(key), peer.name()) {
                 (Some(tag), _) => tag == value,
-                (None, Some(name)) => key == "name" && id_discovery::id_client::id_proto::is_same_name(name, value),
+                (None, Some(name)) => {
+                    key == "name" && id_discovery::id_client::id_proto::is_same_name(name, value)
+                }
                 (None, None) => false,
             })
         };

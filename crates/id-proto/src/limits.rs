@@ -91,7 +91,8 @@ pub const MAX_ADDR_LEN: usize = 128;
 /// silent for longer than a day is not discoverable.
 pub const INTERVAL_SECS: std::ops::RangeInclusive<u32> = 1..=86_400;
 
-/// The default time between a node's announcements, in seconds.
+/// The default time between a node's announcements, in seconds. Origin: a guess. Failures are
+/// detected without announcements, so the interval mostly decides the traffic at rest.
 pub const DEFAULT_INTERVAL_SECS: u32 = 30;
 
 /// How long gone peers are listed by default. Origin: this covers a long weekend.

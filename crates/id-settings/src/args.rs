@@ -89,7 +89,7 @@ const SWITCH_VALUE: &str = "[=<BOOL>]";
 
 /// Joins a network of id nodes, and serves the list of its peers.
 #[derive(Debug, Clone, Parser)]
-#[command(version = crate::VERSION, after_help = AFTER_SHORT_HELP, after_long_help = AFTER_LONG_HELP)]
+#[command(name = "id-node", version = crate::VERSION, after_help = AFTER_SHORT_HELP, after_long_help = AFTER_LONG_HELP)]
 pub struct Args {
     /// Read settings from this TOML file
     ///

@@ -97,7 +97,9 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
         }
         let named =
             outcome.document.peers.iter().filter_map(|it| Some((&it.node_id, it.name.as_ref()?)));
-        let named = named.filter(|(_, name)| settings.output.expected.contains(name));
+        let expected = &settings.output.expected;
+        let named =
+            named.filter(|(_, name)| expected.iter().any(|it| id_proto::is_same_name(it, name)));
         let inherits =
             |id: &str, name| id.parse().is_ok_and(|id| roster.would_inherit(&id, name, now));
         outcome.namesakes =

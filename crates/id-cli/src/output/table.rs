@@ -50,7 +50,11 @@ pub(crate) fn render(
     // Only their ids tell live peers of one name apart.
     let mut names = BTreeSet::new();
     let shows_ids = detail == Detail::All
-        || !document.peers.iter().filter_map(|it| it.name.as_ref()).all(|name| names.insert(id_client::id_proto::name_key(name)));
+        || !document
+            .peers
+            .iter()
+            .filter_map(|it| it.name.as_ref())
+            .all(|name| names.insert(id_client::id_proto::name_key(name)));
     let columns = |shows_commits| columns(detail, shows_ids, shows_commits);
     let mut table = grid(&rows, columns(true));
     let is_wider = |table: &Grid, max| detail == Detail::Usual && table.width() > max;

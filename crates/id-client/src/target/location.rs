@@ -158,7 +158,7 @@ mod native {
     use crate::{
         Client,
         hosts::{ProbeError, resolve_seed},
-        local::{LocalNode, last_network},
+        local::{LocalNode, last_network, other_host},
     };
 
     pub(super) async fn host(
@@ -221,7 +221,10 @@ mod native {
             LocalNode::find(dir).map_err(|error| AskError::new(FailKind::NoAddress, error))?;
         let (Some(dir), true) = (&node.data_dir, node.runs()) else {
             let place = node.data_dir.iter().map(|it| format!(" (looked into {})", it.display()));
-            let why = format!("no node runs on this machine{}", place.collect::<String>());
+            let mut why = format!("no node runs on this machine{}", place.collect::<String>());
+            if let Some(host) = node.data_dir.as_deref().and_then(other_host) {
+                why += &format!("; that directory's node runs on {host}");
+            }
             return Err(AskError::new(FailKind::NoAddress, why));
         };
         let saved = || {

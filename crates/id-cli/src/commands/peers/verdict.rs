@@ -153,7 +153,9 @@ fn namesakes(outcome: &Outcome, wanted: Wanted<'_>) -> Vec<String> {
     let gone: Vec<_> = outcome.document.gone().iter().chain(replaced).collect();
     let up = wanted.expected.iter().filter(|name| missing(name, outcome).is_none());
     let earlier = |name: &String| {
-        let peer = gone.iter().find(|peer| peer.name.as_ref() == Some(name));
+        let peer = gone
+            .iter()
+            .find(|peer| peer.name.as_deref().is_some_and(|it| id_proto::is_same_name(it, name)));
         peer.map(|peer| namesake(name, &peer.node_id))
     };
     up.filter_map(earlier).collect()
@@ -332,6 +334,13 @@ fn report_no_source(Outcome { document, verdict, silence, .. }: &Outcome) {
             stderr::failure(&format!("no node responded; {id}: {error} ({})", why.unwrap_or("?")));
             let dialled = peer.dialled.iter().filter_map(|it| socket(&it.addr));
             loopback_hint(error, dialled).or(hint(error)).into_iter().for_each(stderr::hint);
+        }
+        None if document.crawl.source == SourceKind::Rpc && !document.peers.is_empty() => {
+            let id = short_id(&document.peers[0].node_id);
+            stderr::failure(&format!(
+                "no node responded; {id}: timeout (it was not dialled in time)"
+            ));
+            stderr::hint("increase --timeout");
         }
         None => {
             let time = short_duration(document.crawl.duration_ms / 1000);
