@@ -65,7 +65,7 @@ impl Known {
         roster
             .members(unix_now())
             .for_each(|(id, it)| self.0.add_listed(*id, it.name.clone(), false));
-        roster.former().for_each(|(id, it)| self.0.add_listed(*id, it.name.clone(), true));
+        roster.former().iter().for_each(|(id, it)| self.0.add_listed(*id, it.name.clone(), true));
         self.mark_namesakes(roster);
     }
 

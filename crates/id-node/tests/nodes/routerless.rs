@@ -3,7 +3,7 @@
 use id_discovery::{ConnectMemberError, Connections, Discovery, RegisterError};
 use id_node::{
     PeerEvent,
-    id_client::{Client, FailKind, connect, id_proto::Network},
+    id_client::{Client, FailKind, id_proto::Network, internals::connect},
     iroh::{EndpointAddr, protocol::Router},
 };
 

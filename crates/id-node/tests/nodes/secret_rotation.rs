@@ -7,8 +7,9 @@ use id_discovery::{AccessList, BlobStore, DataDir, Discovery, PeerEvent, SecretS
 use id_node::{
     DaemonOptions, Node, NodeConfig,
     id_client::{
-        Client, FailKind, ToldKeyring,
+        Client, FailKind,
         id_proto::{Exclusion, Network, SecretChange, iroh_base::PublicKey, roster::RosterChange},
+        internals::ToldKeyring,
     },
     iroh::{
         Endpoint, EndpointAddr, SecretKey, address_lookup::memory::MemoryLookup,

@@ -8,8 +8,9 @@ use std::{
 
 use futures::TryStreamExt;
 use id_node::id_client::{
-    AskError, Client, FailKind, Session, StartNode,
+    AskError, Client, FailKind, Session,
     id_proto::{Network, iroh_base::PublicKey},
+    internals::StartNode,
     local::{LocalNode, socket::RPC},
 };
 use tempfile::TempDir;
