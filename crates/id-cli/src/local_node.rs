@@ -97,6 +97,11 @@ impl LocalNode {
         Ok(Some(runtime.endpoint_addr()))
     }
 
+    /// Returns the node's id if it is running in `network`.
+    pub(crate) fn id_in(&self, network: &Network) -> Option<PublicKey> {
+        Some(self.in_network(network).ok()??.id)
+    }
+
     /// Returns `network` with the other secrets that the node knows, including one that only its
     /// settings accept.
     pub(crate) fn with_other_secrets(&self, network: Network) -> Network {

@@ -119,6 +119,8 @@ pub(crate) struct OutputSettings {
     pub(crate) only: PeerFilter,
     pub(crate) progress: ProgressMode,
     pub(crate) min_peers: usize,
+    /// Whether the filter must select a peer, and at least `min_peers`.
+    pub(crate) needs_match: bool,
     /// Names or id prefixes of peers that must be up.
     pub(crate) expected: Vec<String>,
 }
@@ -136,6 +138,7 @@ impl OutputSettings {
             only: PeerFilter { status: args.status.clone(), tags: args.tag.clone() },
             progress: args.progress,
             min_peers: args.min_peers,
+            needs_match: args.wait && !(args.status.is_empty() && args.tag.is_empty()),
             expected,
         }
     }

@@ -29,6 +29,7 @@ const SILENT_WAIT: Duration = Duration::from_secs(2);
 pub struct Wait {
     pub(crate) started: Instant,
     timeout: Duration,
+    is_patient: bool,
     /// The timeout of each request to the start node.
     pub request_timeout: Duration,
     on_long_wait: Option<fn(&Standing)>,
@@ -42,6 +43,7 @@ impl Wait {
         Self {
             started: Instant::now(),
             timeout,
+            is_patient: true,
             request_timeout: DEFAULT_TIMEOUT.min(timeout),
             on_long_wait: None,
             refused: None,
@@ -52,6 +54,11 @@ impl Wait {
     /// node again, and reports its failure.
     pub fn before_crawl(timeout: Duration) -> Self {
         Self { request_timeout: PRE_CRAWL_TIMEOUT.min(timeout / 4), ..Self::new(timeout) }
+    }
+
+    /// Sets whether the call waits at all. A caller that has waited in vain accepts the first list.
+    pub fn patient(self, is_patient: bool) -> Self {
+        Self { is_patient, ..self }
     }
 
     /// Sets a function that is called once, if the node is still joining after two seconds.
@@ -70,6 +77,9 @@ impl Wait {
     }
 
     fn patience(&self) -> Duration {
+        if !self.is_patient {
+            return Duration::ZERO;
+        }
         (self.timeout / 2).saturating_sub(self.elapsed())
     }
 

@@ -39,6 +39,8 @@ struct Fields<'a, E> {
     #[serde(default)]
     tool: Tool,
     network: NetworkInfo,
+    #[serde(rename = "self", default)]
+    own: Option<String>,
     crawl: Crawl,
     #[serde(default)]
     summary: Counts,
@@ -73,13 +75,14 @@ struct EdgeList(#[serde(deserialize_with = "edges")] Vec<Edge>);
 
 impl Serialize for Document {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Header { format_version, generated_at, tool, network } = self.header.clone();
+        let Header { format_version, generated_at, tool, network, own } = self.header.clone();
         let graph = self.graph.as_ref();
         let fields = Fields {
             format_version,
             generated_at,
             tool,
             network,
+            own,
             crawl: self.crawl.clone(),
             summary: self.counts(),
             peers: Cow::Borrowed(&self.peers),
@@ -103,9 +106,9 @@ impl Serialize for Edges<'_> {
 impl<'de> Deserialize<'de> for Document {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let fields = Fields::<'_, EdgeList>::deserialize(deserializer)?;
-        let Fields { format_version, generated_at, tool, network, .. } = fields;
+        let Fields { format_version, generated_at, tool, network, own, .. } = fields;
         let mut document = Self {
-            header: Header { format_version, generated_at, tool, network },
+            header: Header { format_version, generated_at, tool, network, own },
             crawl: fields.crawl,
             summary: fields.summary,
             peers: fields.peers.into_owned(),

@@ -165,7 +165,7 @@ mod tests {
         let lines = lines(&samples::rendered(jsonl::render, &samples::partial()));
         let types: Vec<_> = lines.iter().map(|line| line["type"].as_str().unwrap()).collect();
         assert_eq!(types, ["version", "peer", "peer", "peer", "peer", "summary"]);
-        assert_eq!(lines[0]["format_version"], "1.8");
+        assert_eq!(lines[0]["format_version"], "1.9");
     }
 
     #[test]

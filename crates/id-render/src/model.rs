@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Handed, Row};
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.
-pub const FORMAT_VERSION: &str = "1.8";
+pub const FORMAT_VERSION: &str = "1.9";
 
 /// The depth of an unlimited crawl, as on the command line.
 const UNLIMITED_DEPTH: i64 = -1;
@@ -64,6 +64,9 @@ pub struct Header {
     pub tool: Tool,
     /// The network that the peers belong to.
     pub network: NetworkInfo,
+    /// The id of the writing machine's node, if one runs in that network.
+    #[serde(rename = "self", default)]
+    pub own: Option<String>,
 }
 
 /// The program that wrote the document.
@@ -167,7 +170,13 @@ impl Header {
             generated_at: generated_at(now),
             tool,
             network: network.into(),
+            own: None,
         }
+    }
+
+    /// Sets the id of this machine's node.
+    pub fn with_own(self, own: Option<PublicKey>) -> Self {
+        Self { own: own.map(|it| it.to_string()), ..self }
     }
 }
 
@@ -319,6 +328,7 @@ impl Document {
 
     /// Marks this machine's node.
     pub fn mark_own(&mut self, own: &PublicKey) {
+        self.header.own = Some(own.to_string());
         if let Some(at) = self.position(&own.to_string()) {
             self.peers[at].is_own = true;
         }

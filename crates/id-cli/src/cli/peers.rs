@@ -18,6 +18,8 @@ Examples:
   id-cli peers --tag role=db                   peers with this tag
   id-cli peers --min-peers 5 --format tsv >/dev/null || echo 'too few'
   id-cli peers --expect backup,db-1 >/dev/null || echo 'a machine is missing'
+  id-cli peers --wait --tag role=db --min-peers 3 --timeout 5m
+                                               wait for three databases, then list them
   id-cli peers --depth -1 --check              check that the network isn't split
   id-cli peers --gossip --timeout 60           only listen for announcements
   id-cli peers --depth -1 --format svg >peers.svg
@@ -82,6 +84,13 @@ pub(crate) struct PeersArgs {
     /// public network, give whole ids.
     #[arg(long, value_name = "NAME|ID,…", value_delimiter = ',')]
     pub(crate) expect: Vec<String>,
+
+    /// Wait until the list is complete, and meets --min-peers, --expect and the filters
+    ///
+    /// A filter must select a peer. Without NODE, this also waits for this machine's node to start.
+    /// The wait lasts for at most --timeout, and a crawl after it may take as long again.
+    #[arg(long, conflicts_with = "gossip")]
+    pub(crate) wait: bool,
 
     /// Exit with 3 if the network is split, or if that can't be ruled out
     ///
@@ -175,7 +184,8 @@ impl PeersArgs {
         let is_for_expect = |it: &&str| {
             !self.expect.is_empty() && matches!(*it, "expect" | "timeout" | "max_peers")
         };
-        is_table && self.given.0.iter().all(is_for_expect) && self.crawl.bootstrap.is_empty()
+        let is_harmless = |it: &&str| is_for_expect(it) || self.wait && *it == "timeout";
+        is_table && self.given.0.iter().all(is_harmless) && self.crawl.bootstrap.is_empty()
     }
 
     /// Returns whether `--max-peers` is given.
@@ -249,6 +259,7 @@ mod tests {
     fn other_formats_and_crawl_options_still_crawl() {
         assert!(["", "--format table", "--tag role=db"].into_iter().all(is_plain_table));
         assert!(["--expect a", "--expect a --timeout 2"].into_iter().all(is_plain_table));
+        assert!(is_plain_table("--wait --timeout 2"));
         assert!(!["--expect a --depth 1", "--expect a --json"].into_iter().any(is_plain_table));
         for line in
             ["--json", "--format tsv", "--depth 1", "--timeout 30", "--status failed", "--check"]

@@ -48,6 +48,10 @@ pub(crate) struct WatchArgs {
     ])]
     pub(crate) exec: Option<String>,
 
+    /// With --exec: begin with an event for each present peer and each service
+    #[arg(long, requires = "exec")]
+    pub(crate) initial: bool,
+
     #[command(flatten)]
     pub(crate) crawl: CrawlArgs,
 

@@ -3,6 +3,7 @@
 //! [`list`], [`rpc`] or [`gossip`] collects one [`Outcome`]. The [`Printer`] filters and renders it, and
 //! [`verdict`] derives the exit code, which therefore depends on no format.
 
+mod awaited;
 mod gossip;
 mod handover;
 mod list;
@@ -38,17 +39,34 @@ use crate::{
     output::{Detail, Format, Printer, TOOL},
     progress::Progress,
     settings::{MAX_LISTED, OutputSettings, PeersSettings, shown_node},
+    shown::ShownNode,
     source::{Source, Wanted},
     stderr, wrap,
 };
 use id_render::{Document, Header};
 
-pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
-    if args.node.is_none()
-        && args.crawl.bootstrap.is_empty()
-        && let Some(node) = shown_node(&args.network, &ctx.local())?
-    {
-        return shown::run(&args, &node, ctx).await;
+pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
+    let (mut interrupt, mut is_patient) = (None, true);
+    if args.wait {
+        // This rules out every fallback, also after the wait.
+        args.network.local |= args.node.is_none();
+        let (interrupt, time) = (interrupt.insert(ctx.interrupts.listen()?), args.crawl.timeout);
+        let waited = tokio::select! {
+            biased;
+            () = interrupt.asked() => return Ok(Exit::Interrupted),
+            waited = timeout(time, awaited::until_met(&args, ctx)) => waited,
+        };
+        if let Ok(result) = waited {
+            result?;
+        } else {
+            stderr::warning(&format!("stopped waiting after --timeout {}", time.as_secs_f64()));
+            is_patient = false;
+        }
+        ctx.refresh_local()?;
+    }
+    if let Some(node) = guest_node(&args, ctx)? {
+        drop(interrupt);
+        return shown::run(&args, &node, is_patient, ctx).await;
     }
     let mut settings = match PeersSettings::new(args.clone(), &ctx.local(), ctx.is_verbose) {
         // Retry once: the node's files can be inconsistent if it changes its secret while they are
@@ -61,9 +79,10 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     if settings.output.progress.prints_notes() {
         fallback(&settings).iter().for_each(|text| stderr::note(text));
     }
-    let mut interrupt = ctx.interrupts.listen()?;
+    let mut interrupt = interrupt.map_or_else(|| ctx.interrupts.listen(), Ok)?;
     let note = wait_note(settings.output.progress.shows_progress());
-    let mut wait = Wait::before_crawl(settings.limits.timeout).on_long_wait(note);
+    let mut wait =
+        Wait::before_crawl(settings.limits.timeout).patient(is_patient).on_long_wait(note);
     let (mut outcome, printer) = loop {
         let first = start(&settings, ctx, &mut interrupt, &mut wait).await?;
         first.iter().for_each(|node| settings.set_network(node.network()));
@@ -85,6 +104,29 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     }
     // From here on, Ctrl-C exits at once.
     drop(interrupt);
+    consult_roster(&mut outcome, &settings);
+    let hidden = printer.hidden_note(&outcome.document);
+    printer.finish(&outcome.document)?;
+    if settings.output.progress.prints_notes() {
+        hidden.iter().for_each(|note| stderr::note(note));
+    }
+    warn_of_incomplete_tags(&outcome);
+    ctx.learn(&settings.network, &outcome.document);
+    let exit = verdict::report_outcome(&outcome, &settings.output);
+    verdict::reach_advice(&outcome, &settings).iter().for_each(|advice| stderr::hint(advice));
+    Ok(exit)
+}
+
+/// Returns this machine's node, if the command is meant for it and this user may not read its secret.
+fn guest_node(args: &PeersArgs, ctx: &CommandContext) -> Result<Option<ShownNode>> {
+    if args.node.is_some() || !args.crawl.bootstrap.is_empty() {
+        return Ok(None);
+    }
+    shown_node(&args.network, &ctx.local())
+}
+
+/// Adds what the roster of this machine's node says about the peers, if that is the start node.
+fn consult_roster(outcome: &mut Outcome, settings: &PeersSettings) {
     let is_table = settings.output.format == Format::Table;
     let dir =
         settings.local_dir.as_deref().filter(|_| is_table || !settings.output.expected.is_empty());
@@ -105,16 +147,6 @@ pub(crate) async fn run(args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
         outcome.namesakes =
             named.filter(|(id, name)| inherits(id, name.as_str())).map(|it| it.0.clone()).collect();
     }
-    let hidden = printer.hidden_note(&outcome.document);
-    printer.finish(&outcome.document)?;
-    if settings.output.progress.prints_notes() {
-        hidden.iter().for_each(|note| stderr::note(note));
-    }
-    warn_of_incomplete_tags(&outcome);
-    ctx.learn(&settings.network, &outcome.document);
-    let exit = verdict::report_outcome(&outcome, &settings.output);
-    verdict::reach_advice(&outcome, &settings).iter().for_each(|advice| stderr::hint(advice));
-    Ok(exit)
 }
 
 /// Returns the start node once its table has filled, unless there is none or the command is interrupted.
@@ -146,7 +178,13 @@ async fn search(
     interrupt: &mut Interrupt,
     wait: &Wait,
 ) -> Result<(Outcome, Printer)> {
-    let header = Header::new(TOOL, &settings.network, SystemTime::now());
+    let local = ctx.local();
+    let own = if settings.is_local {
+        local.addr().map(|it| it.id)
+    } else {
+        local.id_in(&settings.network)
+    };
+    let header = Header::new(TOOL, &settings.network, SystemTime::now()).with_own(own);
     let resumed = resumed(settings, &header)?;
     let printer = printer(&settings.output, &header, ctx)?;
     if let Some(node) = first.filter(|_| settings.is_list) {

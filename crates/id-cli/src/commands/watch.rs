@@ -63,7 +63,8 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
     let interrupt = ctx.interrupts.listen_with_timeout()?;
     let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
     ctx.locate(&endpoint, &settings.network, &settings.seeds);
-    let header = Header::new(TOOL, &settings.network, SystemTime::now());
+    let header = Header::new(TOOL, &settings.network, SystemTime::now())
+        .with_own(ctx.local().id_in(&settings.network));
     let seeds = settings.seeds.iter().map(|seed| seed.id);
     let watch = Watch {
         events: settings.target(&settings.network).watch(&endpoint),

@@ -289,7 +289,7 @@ mod tests {
             printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let types: Vec<_> = lines.iter().map(|line| line["type"].as_str().unwrap()).collect();
         assert_eq!(types, ["version", "peer", "went", "went", "came", "changed", "round"]);
-        assert_eq!(lines[0]["format_version"], "1.8");
+        assert_eq!(lines[0]["format_version"], "1.9");
         let id = lines[1]["node_id"].clone();
         let at = "2025-11-20T10:00:00Z";
         let went = json!({

@@ -1,14 +1,17 @@
 //! What a script or a monitoring agent gets from `peers`, also as a user without the secret.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path, process::Stdio};
 
 use id_client::local::socket::Audience;
-use id_discovery::{AnnounceAddrs, daemon::data_dir::RuntimeFile};
+use id_discovery::{AnnounceAddrs, DataDir, daemon::data_dir::RuntimeFile};
 use id_node::NodeConfig;
 use id_proto::Network;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::time::timeout;
+use tokio::{
+    process::{Child, Command},
+    time::timeout,
+};
 
 use crate::{
     nodes::{LIMIT, Nodes, spawn},
@@ -287,4 +290,90 @@ async fn gone_peer_has_its_address_and_state_in_documents() {
         assert!(graph.contains(data), "{graph}");
     }
     nodes.stop().await;
+}
+
+/// Starts `peers --wait`, with a timeout that no test reaches.
+fn start_waiting(home: &Path, args: &[&str]) -> Child {
+    let args = [&["peers", "--wait", "--json", "--timeout", "1h"], args].concat();
+    let mut command = Command::from(id_cli(home, args));
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
+}
+
+/// Returns the document of a wait that succeeds.
+async fn awaited(child: Child) -> Value {
+    let output = timeout(LIMIT, child.wait_with_output()).await.expect("it still waits").unwrap();
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn assert_expired(ended: &Ended, code: i32, says: &str) {
+    assert_eq!(ended.code, Some(code), "{}", ended.err);
+    assert!(ended.err.contains("stopped waiting after --timeout"), "{}", ended.err);
+    assert!(ended.err.contains(says), "{}", ended.err);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wait_ends_when_its_conditions_are_met() {
+    let mut nodes = fleet().await;
+    let (published, elsewhere) = (Published::new(&nodes, 0, true), tempfile::tempdir().unwrap());
+    let (home, first) = (nodes.home.path(), &nodes.nodes[0]);
+    let named = format!("{}@{}", first.id(), first.endpoint().bound_sockets()[0]);
+    let remote = [&named, "--topic", "office", "--topic-secret", "hunter2-hunter2", "--no-relay"];
+    let as_guest = ["--data-dir", published.dir.path().to_str().unwrap(), "--expect", "late"];
+    let mut waiting = [
+        start_waiting(home, &["--min-peers", "4"]),
+        start_waiting(home, &["--tag", "role=db", "--depth", "0"]),
+        start_waiting(published.dir.path(), &as_guest),
+        start_waiting(elsewhere.path(), &[&remote[..], &["--expect", "late"]].concat()),
+    ];
+    for (condition, says) in [
+        ("--min-peers=4", "3 peers known, --min-peers 4"),
+        ("--expect=late", "`late` is missing"),
+        ("--tag=role=db", "no peer matches the filter"),
+        ("--status=lost", "no peer matches the filter"),
+    ] {
+        let ended = nodes.id_cli(&["peers", "--wait", "--timeout=1", "--depth=0", condition]);
+        assert_expired(&ended, 3, says);
+    }
+    assert!(waiting.iter_mut().all(|it| it.try_wait().unwrap().is_none()));
+
+    let (name, bootstrap) = (Some("late".to_owned()), vec![first.endpoint().addr()]);
+    let late = spawn(NodeConfig { name, bootstrap, ..NodeConfig::new(office()) }).await;
+    late.discovery().set_tags("role=db".parse().unwrap()).await;
+    let own = json!(first.id().to_string());
+    for (child, own) in waiting.into_iter().zip([&own, &own, &own, &Value::Null]) {
+        let document = awaited(child).await;
+        assert!(document["peers"].as_array().unwrap().iter().any(|it| it["name"] == "late"));
+        assert_eq!((&document["self"], &document["crawl"]["complete"]), (own, &json!(true)));
+    }
+    nodes.nodes.push(late);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wait_outlasts_the_absence_of_the_node_and_its_directory() {
+    let (nodes, home) = (fleet().await, tempfile::tempdir().unwrap());
+    let mut waiting = start_waiting(home.path(), &["--min-peers", "3", "--depth", "0"]);
+    let ended = support::run(id_cli(home.path(), ["peers", "--wait", "--timeout=1", "--no-relay"]));
+    assert_expired(&ended, 5, "no node runs on this machine");
+    assert!(ended.out.is_empty() && waiting.try_wait().unwrap().is_none());
+
+    let runtime = RuntimeFile::read(&nodes.home.path().join("share/id-node")).unwrap().unwrap();
+    let dir = DataDir::open(home.path().join("share/id-node")).unwrap();
+    dir.save_network(&office()).unwrap();
+    dir.write_runtime_file(&runtime).unwrap();
+    assert_eq!(awaited(waiting).await["self"], nodes.nodes[0].id().to_string());
+    nodes.stop().await;
+}
+
+#[cfg(unix)]
+#[tokio::test(flavor = "multi_thread")]
+async fn wait_ends_on_a_signal_and_refuses_what_it_cannot_await() {
+    let home = tempfile::tempdir().unwrap();
+    let mut waiting = start_waiting(home.path(), &[]);
+    let run = |option| support::run(id_cli(home.path(), ["peers", "--wait", "--no-relay", option]));
+    assert_eq!(["--gossip", "--status=failed"].map(|it| run(it).code), [Some(2); 2]);
+    assert_expired(&run("--timeout=1"), 5, "no node runs on this machine");
+    id_harness::signal(id_harness::Signal::SIGINT, &[waiting.id().unwrap()]).unwrap();
+    assert_eq!(timeout(LIMIT, waiting.wait()).await.unwrap().unwrap().code(), Some(130));
 }

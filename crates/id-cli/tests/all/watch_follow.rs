@@ -150,6 +150,39 @@ async fn exec_runs_after_outputs_close() {
     await_record(&local, "left db").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn exec_begins_with_the_list_only_on_request() {
+    let local = Local::start().await;
+    let peer = local.add_peer("db", "old").await;
+    peer.discovery()
+        .set_tags(Tags::new([("svc.web", "up"), ("svc.web.port", "80")]).unwrap())
+        .await;
+    let mut view = local.node.discovery().watch();
+    let known = view.wait_for(|view| {
+        view.entries.iter().any(|it| it.announcement.tag("svc.web.port").is_some())
+    });
+    timeout(LIMIT, known).await.unwrap().unwrap();
+
+    let handler = r#"echo "handler: $ID_EVENT $ID_PEER $ID_SERVICE $ID_HEALTH""#;
+    let mut watches = [&["--exec", handler, "--initial"][..], &["--exec", handler]]
+        .map(|it| watch(local.home.path(), it));
+    for child in &mut watches {
+        read_until(&mut lines(child.stderr.take()), "ready").await;
+    }
+    let _late = local.add_peer("late", "old").await;
+    let expected = [&["up db", "service db web up", "up late"][..], &["up late"]];
+    for (child, expected) in watches.iter_mut().zip(expected) {
+        let (mut out, mut handled) = (lines(child.stdout.take()), Vec::new());
+        while handled.last().is_none_or(|it| it != "up late") {
+            let line = timeout(LIMIT, out.next_line()).await.unwrap().unwrap().unwrap();
+            // A peer may announce a further address at any time.
+            let event = line.strip_prefix("handler: ").filter(|it| !it.starts_with("changed"));
+            handled.extend(event.map(|it| it.trim().to_owned()));
+        }
+        assert_eq!(handled, expected);
+    }
+}
+
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_runs_and_stops_beside_unread_outputs() {

@@ -21,7 +21,12 @@ use crate::{
 };
 
 /// Prints what `--depth 0` prints for the node's owner.
-pub(super) async fn run(args: &PeersArgs, node: &ShownNode, ctx: &CommandContext) -> Result<Exit> {
+pub(super) async fn run(
+    args: &PeersArgs,
+    node: &ShownNode,
+    is_patient: bool,
+    ctx: &CommandContext,
+) -> Result<Exit> {
     if let Some(option) = args.dialling_option() {
         return Err(node.cannot_dial(option).into());
     }
@@ -33,7 +38,9 @@ pub(super) async fn run(args: &PeersArgs, node: &ShownNode, ctx: &CommandContext
         max_edges: shows_edges(output.format, args.edges)?.into(),
         ..Limits::default()
     };
-    let mut wait = Wait::new(time).on_long_wait(wait_note(output.progress.shows_progress()));
+    let mut wait = Wait::new(time)
+        .patient(is_patient)
+        .on_long_wait(wait_note(output.progress.shows_progress()));
     let (target, bind) = (ctx.local().target(), |_| ctx.local_endpoint());
     let mut outcome = loop {
         let start = target.start(Need::List, &mut wait, bind).await;

@@ -32,11 +32,7 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &OutputSettings) -> Ex
     if settings.format == Format::Table && settings.progress.prints_notes() {
         views(document).iter().for_each(|said| stderr::note(said));
     }
-    let wanted = Wanted {
-        min_peers: settings.min_peers,
-        expected: &settings.expected,
-        tags: &settings.only.tags,
-    };
+    let wanted = Wanted::of(settings);
     let exit = decide(outcome, wanted);
     if let Some(stop) = &outcome.not_handed {
         stderr::failure(&stop.message);
@@ -74,6 +70,11 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &OutputSettings) -> Ex
     exit
 }
 
+/// Returns whether the list is complete, and meets all conditions.
+pub(super) fn is_met(outcome: &Outcome, settings: &OutputSettings) -> bool {
+    outcome.verdict.is_complete() && decide(outcome, Wanted::of(settings)) == Exit::Ok
+}
+
 /// Returns the reason why the search ended early. A node that is still joining counts as a timeout,
 /// because the wait for it has expired.
 fn stopped_by(outcome: &Outcome) -> Option<StopReason> {
@@ -97,7 +98,7 @@ pub(super) fn reach_advice(outcome: &Outcome, settings: &PeersSettings) -> Optio
     })
 }
 
-/// The conditions that the list must meet, from `--min-peers`, `--tag` and `--expect`.
+/// The conditions that the list must meet, from `--min-peers`, `--expect` and the filters.
 #[derive(Debug, Clone, Copy, Default)]
 struct Wanted<'a> {
     min_peers: usize,
@@ -105,6 +106,19 @@ struct Wanted<'a> {
     tags: &'a [TagFilter],
     /// The names and id prefixes of the peers that must be up.
     expected: &'a [String],
+    /// The filter that must select a peer, and at least `min_peers`.
+    awaited: Option<&'a PeerFilter>,
+}
+
+impl<'a> Wanted<'a> {
+    fn of(settings: &'a OutputSettings) -> Self {
+        Self {
+            min_peers: settings.min_peers,
+            tags: &settings.only.tags,
+            expected: &settings.expected,
+            awaited: settings.needs_match.then_some(&settings.only),
+        }
+    }
 }
 
 /// Returns the exit code. An interrupt takes precedence over failures, and failures over unmet
@@ -121,7 +135,8 @@ fn decide(outcome: &Outcome, wanted: Wanted<'_>) -> Exit {
 }
 
 /// Describes each unmet condition.
-fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) -> Vec<String> {
+fn unmet(outcome: &Outcome, wanted: Wanted<'_>) -> Vec<String> {
+    let Wanted { min_peers, tags, expected, awaited } = wanted;
     let document = &outcome.document;
     let peers = || document.peers.iter().filter(|peer| peer.matches(tags));
     let (known, kind) = (peers().count(), if tags.is_empty() { "peers" } else { "matching peers" });
@@ -132,6 +147,7 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) ->
         false => format!("{known} {kind} known, {reachable} reachable"),
     };
     let too_few = (reachable < min_peers).then(|| format!("{found}, --min-peers {min_peers}"));
+    let too_few = too_few.or_else(|| too_few_selected(document, awaited?, min_peers));
     let expected = expected.iter().filter(|name| !may_be_left_out(name, outcome));
     let missing = expected.filter_map(|name| missing(name, outcome));
     let disagreed = match &document.agreement {
@@ -143,6 +159,16 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) ->
     let partial =
         incomplete(&outcome.verdict).filter(|_| is_fault || stopped_by(outcome).is_none());
     partial.into_iter().chain(too_few).chain(missing).chain(disagreed).collect()
+}
+
+/// Describes a filter that selects no peer, or fewer than `min_peers`. Gone peers count only if it
+/// names their state.
+fn too_few_selected(document: &Document, only: &PeerFilter, min_peers: usize) -> Option<String> {
+    let gone = if only.status.is_empty() { &[] } else { document.gone() };
+    match document.peers.iter().chain(gone).filter(|it| only.is_of(it)).count() {
+        0 => Some("no peer matches the filter".to_owned()),
+        n => (n < min_peers).then(|| format!("{n} matching peers, --min-peers {min_peers}")),
+    }
 }
 
 /// Returns a warning for each expected name that is up, but that a gone peer with another id also

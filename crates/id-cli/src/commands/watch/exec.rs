@@ -67,7 +67,7 @@ pub(super) async fn run(command: &str, args: &WatchArgs, ctx: &CommandContext) -
         }
     };
     let outcome = tokio::select! {
-        error = follow(watch, &local, sender) => Err(error.into()),
+        error = follow(watch, &local, args.initial, sender) => Err(error.into()),
         () = handling => unreachable!("`follow` holds the sender"),
         never = outputs.relay() => never,
         () = interrupt.asked() => Ok(Exit::Interrupted),

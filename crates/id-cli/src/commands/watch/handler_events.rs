@@ -2,7 +2,10 @@
 
 use std::time::SystemTime;
 
-use id_client::{FailKind, Verdict, Watch, WatchEvent};
+use id_client::{
+    FailKind, Verdict, Watch, WatchEvent,
+    id_proto::{PeerEvent, PeerState},
+};
 use id_render::events::{EventLine, Healths};
 use tokio::sync::mpsc;
 
@@ -23,10 +26,12 @@ pub(super) enum Notice {
 }
 
 /// Passes the events of `watch` on, each with the time of its arrival. Ends only if the node refuses
-/// the first request for a reason that waiting cannot remove.
+/// the first request for a reason that waiting cannot remove. With `sends_list`, the first events
+/// describe the node's list.
 pub(super) async fn follow(
     mut watch: Watch,
     local: &LocalNode,
+    sends_list: bool,
     to: mpsc::Sender<Notice>,
 ) -> CliError {
     let run = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_millis() as u32);
@@ -39,9 +44,18 @@ pub(super) async fn follow(
             // Only a private network has services, and a node can restart in another network.
             has_services = local.find_again().is_ok_and(|it| it.open_network().is_none());
         }
+        let is_list = matches!(event, WatchEvent::List(_));
         match event {
             WatchEvent::List(_) => {
-                watch.peers().for_each(|it| drop(EventLine::of_services(it, &mut healths, now)));
+                let services =
+                    watch.peers().flat_map(|it| EventLine::of_services(it, &mut healths, now));
+                let services: Vec<_> = services.collect();
+                if sends_list {
+                    lines = arrivals(&watch, now);
+                    if has_services {
+                        lines.extend(services);
+                    }
+                }
                 (is_connected, notice) = (Some(true), Some(Notice::Connected));
             }
             WatchEvent::Resumed { n_missed } => {
@@ -79,7 +93,7 @@ pub(super) async fn follow(
             _ => {}
         }
         for line in lines.iter_mut().filter(|it| it.event != "disconnected") {
-            if !is_catching_up || line.event == "missed" {
+            if !(is_catching_up || is_list) || line.event == "missed" {
                 n_events += 1;
                 line.id = Some(format!("{run:08x}-{n_events}"));
             }
@@ -89,4 +103,17 @@ pub(super) async fn follow(
             let _ = to.send(notice).await;
         }
     }
+}
+
+/// Returns the events that lead from an empty list to the present peers of the watched node.
+fn arrivals(watch: &Watch, now: SystemTime) -> Vec<EventLine> {
+    let mut lines = Vec::new();
+    for peer in watch.peers().filter(|it| watch.node() != Some(it.id)) {
+        let up = PeerEvent::Up(peer.clone().in_state(PeerState::Here, None));
+        lines.extend(EventLine::of(&up, now));
+        if peer.state() != PeerState::Here {
+            lines.extend(EventLine::of(&PeerEvent::Suspect(peer.clone()), now));
+        }
+    }
+    lines
 }

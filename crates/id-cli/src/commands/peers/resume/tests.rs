@@ -183,10 +183,10 @@ async fn mismatched_crawl_is_rejected() {
     assert!(refusal(&path, &from_another).contains("started from other nodes"));
     let larger = Frame { max_peers: own.max_peers + 1, ..own.clone() };
     assert!(refusal(&path, &larger).contains("limited to --max-peers 1000"));
-    let later = [vec![lines[0].replace("\"1.8\"", "\"2.0\"")], lines[1..].to_vec()].concat();
+    let later = [vec![lines[0].replace("\"1.9\"", "\"2.0\"")], lines[1..].to_vec()].concat();
     write(&path, &later);
     assert!(refusal(&path, &own).contains("unsupported format_version 2.0: expected 1.x"));
-    let minor = [vec![lines[0].replace("\"1.8\"", "\"1.9\"")], lines[1..].to_vec()].concat();
+    let minor = [vec![lines[0].replace("\"1.9\"", "\"1.99\"")], lines[1..].to_vec()].concat();
     write(&path, &[minor, vec!["{\"type\":\"news\"}".to_owned()]].concat());
     assert!(open(&path, &own).is_ok());
 }
