@@ -153,6 +153,8 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "guide-stranded",               4,  NONE,          &guides::life_cycle::stranded,      "the only hub is revoked despite the warnings: the guide's commands reunite the members"),
     s(Ci,      "guide-twins",                  4,  NONE,          &guides::life_cycle::twins,         "a backup runs beside its original: both report it, the listed one serves, and then the other"),
     s(Ci,      "guide-containers",             4,  NONE,          &guides::containers::recipes,      "the command lines of the recipes for Docker, Compose and Kubernetes join, and restart"),
+    s(Ci,      "guide-etcd",                   5,  NONE,          &guides::cluster::etcd,            "the guide's script forms an etcd cluster, keeps a member that reboots, and replaces one that is lost"),
+    s(Ci,      "guide-jobs",                   3,  NONE,          &guides::cluster::jobs,            "the guide's handler sends jobs to workers, and repeats the job of one that crashes"),
     s(Ci,      "guide-diagnosis",              3,  NONE,          &guides::operations::diagnosis,    "the guides' commands show settings, and run doctor"),
     s(Ci,      "ticket",                       2,  speed(2),      &join::ticket,                      "a node joins by another's ticket"),
     alone(Ci,  "black-hole-dns",               1,  within(1),     &join::black_hole_dns,              "a node serves though no resolver ever answers"),

@@ -1,6 +1,7 @@
 //! The guides' commands, executed as they are written. [`super::manual`] lists the pages.
 
 pub(super) mod cli;
+pub(super) mod cluster;
 pub(super) mod containers;
 pub(super) mod life_cycle;
 pub(super) mod networking;

@@ -43,6 +43,7 @@ macro_rules! executed {
 
 executed! {
     BACKUP:          "guides/backup",               6;
+    CLUSTER:         "guides/cluster",              9;
     CONTAINERS:      "guides/containers",           0;
     DNS:             "guides/dns",                  3;
     FILES:           "guides/files",                6;
