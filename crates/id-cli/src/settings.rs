@@ -201,7 +201,11 @@ impl PeersSettings {
             && (network.is_private() || args.crawl.depth == 0);
         let target = match &source {
             Source::Gossip(_) => None,
-            Source::Rpc(_) if is_local && !has_secret(&args.network) => Some(local.target()),
+            Source::Rpc(_)
+                if is_local && !has_secret(&args.network) && local.network().is_some() =>
+            {
+                Some(local.target())
+            }
             Source::Rpc(_) if is_local => Some(local.target().with_network(network.clone())),
             Source::Rpc(seeds) => {
                 Some(id_client::Target::of_node(seeds[0].clone(), network.clone()))

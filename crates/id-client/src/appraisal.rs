@@ -112,6 +112,12 @@ impl Seeds<'_> {
             return Report { reading: verdict.into(), states: sent.and_then(|it| it.states) };
         }
         let mut report = match sent {
+            // A minimal server is asked for its standing after its table, and may have stopped.
+            Some(Report { reading: Reading { verdict: Verdict::Failed(_), .. }, states: None })
+                if let Some(node) = before.filter(|node| is_covered_by(node, peer)) =>
+            {
+                Report { reading: node.reading.clone(), states: None }
+            }
             Some(sent) => self.updated(sent, seed, before).await,
             None => self.requested(seed, peer, before).await,
         };
@@ -182,6 +188,13 @@ impl Seeds<'_> {
     fn is_out_of_time(&self) -> bool {
         matches!(self.report.stopped_by, Some(StopReason::Timeout | StopReason::Interrupted))
     }
+}
+
+/// Returns whether the node had a complete table just before the crawl, and has then listed at least
+/// as many peers.
+fn is_covered_by(node: &StartNode, peer: &CrawledPeer) -> bool {
+    node.reading.verdict.is_complete()
+        && peer.told.is_some_and(|told| told.n_peers >= node.reading.table_size)
 }
 
 fn is_cached(peer: &CrawledPeer) -> bool {

@@ -202,7 +202,7 @@ fn without_neighbour(
     now: Now,
 ) -> Option<Standing> {
     // The only neighbour may be an observer, such as `id-cli peers --gossip`.
-    let has_lost_all = view.entries.is_empty() && misses_peer(view, roster);
+    let has_lost_all = view.entries.is_empty() && misses_peer(view, roster, now);
     if !view.isolated && (view.neighbours.is_empty() || !has_lost_all) {
         return view.neighbours.is_empty().then(|| StandingState::Alone.because("gossip is off"));
     }
@@ -247,12 +247,18 @@ fn without_neighbour(
     })
 }
 
-/// Returns whether a peer is lost or out of reach, other than by [churn](Roster::churn).
-fn misses_peer(view: &View, roster: Option<&Roster>) -> bool {
+/// Returns whether a node without peers misses one, other than by [churn](Roster::churn).
+///
+/// The neighbour that responded during a loss may have been an observer on this machine, so only a
+/// later leave shows that the line worked. A leave is remembered for at least half a lease.
+fn misses_peer(view: &View, roster: Option<&Roster>, now: Now) -> bool {
+    let left = view.gone().chain(view.retired()).filter(|it| !it.state.is_missing());
+    let last_leave = left.map(|it| it.since.age(now.mono)).min();
     view.gone().filter(|it| it.state.is_missing()).any(|it| {
-        let peer = &it.entry.announcement;
+        let (peer, age) = (&it.entry.announcement, it.since.age(now.mono));
         let churn = |roster: &Roster| roster.churn(&peer.node_id, peer.name.as_deref(), it.state);
-        roster.and_then(churn).is_none()
+        let is_last = last_leave.is_none_or(|leave| leave > age);
+        roster.and_then(churn).is_none_or(|lease| is_last && age < lease / 2)
     })
 }
 

@@ -276,6 +276,8 @@ fn limits_table() -> String {
         ("MAX_ADDRS", limits::MAX_ADDRS.to_string()),
         ("MAX_ADDR_LEN", limits::MAX_ADDR_LEN.to_string()),
         ("INTERVAL_SECS", format!("{} to {}", interval.start(), interval.end())),
+        ("DEFAULT_INTERVAL_SECS", limits::DEFAULT_INTERVAL_SECS.to_string()),
+        ("DEFAULT_REMEMBER_GONE", seconds(limits::DEFAULT_REMEMBER_GONE)),
         ("DEFAULT_FAILURE_TIMEOUT", seconds(limits::DEFAULT_FAILURE_TIMEOUT)),
         ("FAILURE_TIMEOUTS", {
             let (shortest, longest) = limits::FAILURE_TIMEOUTS.into_inner();

@@ -69,7 +69,8 @@ impl<W: Write> Lines<W> {
 
     /// Writes the remaining peers in order of node id, the gone peers, the edges and the summary.
     pub fn finish(mut self, document: &Document) -> io::Result<()> {
-        document.peers.iter().try_for_each(|peer| self.peer(peer))?;
+        let own = document.peers.iter().filter(|it| it.is_own);
+        own.chain(&document.peers).try_for_each(|peer| self.peer(peer))?;
         for peer in document.gone() {
             json::line(&Line::Gone(&peer.into()), &mut self.out)?;
         }

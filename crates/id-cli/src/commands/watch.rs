@@ -302,7 +302,10 @@ impl Watch<'_> {
             self.absence.iter().for_each(|it| document.set_states(it));
         }
         document.apply_verdict(verdict);
-        let news = self.rounds.end(report, &document, reached);
+        let lacks_seed = self.is_disconnected || matches!(verdict, Verdict::Truncated(_));
+        let answered =
+            if lacks_seed && reached == Reached::SomeNode { Reached::OtherNodes } else { reached };
+        let news = self.rounds.end(report, &document, answered);
         if news.iter().any(|news| matches!(news, News::Went { .. })) && document.gone.is_none() {
             self.absence = self.gone_peers().await;
         }

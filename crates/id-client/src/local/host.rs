@@ -30,7 +30,13 @@ pub(super) fn is_elsewhere(runtime: &RuntimeFile, dir: &Path) -> bool {
 #[cfg(unix)]
 fn has_listener(runtime: &RuntimeFile, dir: &Path) -> bool {
     let address = super::socket::Audience::Owner.address(dir, runtime.node_id, runtime.pid);
-    std::os::unix::net::UnixStream::connect(address).is_ok()
+    // A blocking call would wait for a frozen node, once its queue is full.
+    let connect = || {
+        let socket = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None)?;
+        socket.set_nonblocking(true)?;
+        socket.connect(&socket2::SockAddr::unix(address)?)
+    };
+    connect().err().is_none_or(|it| it.kind() == ErrorKind::WouldBlock)
 }
 
 #[cfg(not(unix))]

@@ -134,7 +134,7 @@ impl LocalNode {
         };
         // The socket is beside the `node.json` that this user has read.
         let is_published =
-            audience == Audience::Guests && !data_dir.join(RuntimeFile::NAME).exists();
+            audience == Audience::Guests && !matches!(RuntimeFile::read(data_dir), Ok(Some(_)));
         let dir = if is_published {
             runtime_dir_of(data_dir).unwrap_or_else(service_runtime_dir)
         } else {

@@ -29,6 +29,8 @@ pub(super) async fn read(
     let (list, id) = (list?, session.remote_id());
     let mut document = Document::of_list(header, &list, &id, limits, wait.elapsed());
     document.mark_own(&id);
+    let own = document.peers.iter_mut().filter(|it| it.is_own);
+    own.for_each(|it| it.set_route(Some(session.route())));
     document.choose_ips(&paths.unwrap_or_default());
     routes.into_iter().flatten().for_each(|routes| show_routes(&mut document, &routes));
     let stopped_by = (list.peers.len() > limits.max_peers.get()).then_some(StopReason::MaxPeers);

@@ -20,6 +20,8 @@ use crate::changes::{News, ServiceHealth};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reached {
     SomeNode,
+    /// Not the first seed, whose last response may lack peers that its events have reported since.
+    OtherNodes,
     NoNode,
 }
 
@@ -91,7 +93,8 @@ impl Rounds {
         let is_cut_short = document.crawl.stopped_by == Some(StopReason::Timeout);
         let (failures, extent) = match (reached, is_cut_short) {
             (Reached::NoNode, _) => (Failures::Inconclusive, None),
-            (Reached::SomeNode, true) => (Failures::Inconclusive, Some(Extent::CutShort)),
+            (_, true) => (Failures::Inconclusive, Some(Extent::CutShort)),
+            (Reached::OtherNodes, false) => (Failures::Count, Some(Extent::CutShort)),
             (Reached::SomeNode, false) => (Failures::Count, Some(Extent::Whole)),
         };
         let Tally { began, failed, .. } = &self.tally;

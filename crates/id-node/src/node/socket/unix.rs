@@ -52,10 +52,17 @@ impl Listener {
             let (stream, _) = self.socket.accept().await?;
             let is_owner =
                 |owner| stream.peer_cred().is_ok_and(|it| [0, owner].contains(&it.uid()));
-            if self.owner.is_none_or(is_owner) {
+            if self.owner.is_none_or(is_owner) || self.is_closed() {
                 return Ok(stream);
             }
         }
+    }
+
+    /// Returns whether the file's mode admits only its owner and root. Root has no id inside another
+    /// user namespace, and a mount may map the owner's.
+    fn is_closed(&self) -> bool {
+        let metadata = || fs::symlink_metadata(self.socket.local_addr().ok()?.as_pathname()?).ok();
+        cfg!(target_os = "linux") && metadata().is_some_and(|it| it.mode() & 0o077 == 0)
     }
 }
 

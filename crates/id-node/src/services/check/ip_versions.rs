@@ -8,11 +8,16 @@ use std::{
 };
 
 use id_proto::services::IpVersions;
-use tokio::{net::TcpSocket, time::timeout};
+use tokio::{
+    net::{TcpSocket, TcpStream},
+    time::timeout,
+};
 
 /// How long the probes may delay the result of a check. Origin: a guess; the kernel refuses a local
 /// connection at once.
-const TIMEOUT: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(250);
+/// How long a probe from loopback may go unanswered. Origin: a guess; the kernel accepts at once.
+const LOOPBACK_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// Probes `port` at those of `ips` that belong to this machine. Only refusals exclude a version, so
 /// a busy backend keeps its records.
@@ -48,8 +53,12 @@ async fn connect(addr: SocketAddr) -> io::Result<()> {
     // system routes from there to its other addresses.
     if cfg!(target_os = "linux") {
         socket.bind((loopback, 0).into())?;
+        // Linux sends no refusal from another IPv6 address to loopback.
+        if let Ok(result) = timeout(LOOPBACK_TIMEOUT, socket.connect(addr)).await {
+            return result.map(drop);
+        }
     }
-    socket.connect(addr).await.map(drop)
+    TcpStream::connect(addr).await.map(drop)
 }
 
 #[cfg(all(test, target_os = "linux"))]
