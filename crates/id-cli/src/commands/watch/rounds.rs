@@ -94,7 +94,7 @@ impl Rounds {
         let (failures, extent) = match (reached, is_cut_short) {
             (Reached::NoNode, _) => (Failures::Inconclusive, None),
             (_, true) => (Failures::Inconclusive, Some(Extent::CutShort)),
-            (Reached::OtherNodes, false) => (Failures::Count, Some(Extent::CutShort)),
+            (Reached::OtherNodes, false) => (Failures::Count, Some(Extent::WithoutSeed)),
             (Reached::SomeNode, false) => (Failures::Count, Some(Extent::Whole)),
         };
         let Tally { began, failed, .. } = &self.tally;

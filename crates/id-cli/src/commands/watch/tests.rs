@@ -28,6 +28,8 @@ struct Watcher {
     every: Duration,
     now: Duration,
     limits: Limits,
+    /// The nodes that count as having responded to a round that reaches any.
+    reached: Reached,
 }
 
 /// The result of a round.
@@ -43,7 +45,13 @@ impl Watcher {
 
     fn every(every: Duration, network: &MemoryNetwork) -> Self {
         let limits = Limits { max_depth: Depth::Unlimited, ..Limits::default() };
-        Self { rounds: Rounds::new(every, [network.id(0)]), every, now: Duration::ZERO, limits }
+        Self {
+            rounds: Rounds::new(every, [network.id(0)]),
+            every,
+            now: Duration::ZERO,
+            limits,
+            reached: Reached::SomeNode,
+        }
     }
 
     /// Runs a round, and advances the clock to the next one.
@@ -68,7 +76,7 @@ impl Watcher {
         let last = self.rounds.end(
             &report,
             &document,
-            report.failure().map_or(Reached::SomeNode, |_| Reached::NoNode),
+            report.failure().map_or(self.reached, |_| Reached::NoNode),
         );
         news.extend(last.iter().map(|news| short(network, news)));
         let began = std::mem::replace(&mut self.now, self.rounds.next());
@@ -216,6 +224,22 @@ async fn two_failures_remove_peer_until_it_responds() {
     }
     assert_eq!(watcher.round(&network).await.news, ["+1"]);
     assert_eq!(watcher.round(&network).await.news, [""; 0]);
+}
+
+#[tokio::test]
+async fn round_without_the_seed_removes_a_failed_peer_but_not_a_newer_one() {
+    let (network, larger) = (MemoryNetwork::star(3), MemoryNetwork::star(4));
+    let mut watcher = Watcher::new(&network);
+    watcher.round(&network).await;
+    assert_eq!(watcher.event(&larger, &peer_of(&larger, 3)), ["+3"]);
+    watcher.rounds.on_disconnected();
+    watcher.reached = Reached::OtherNodes;
+    let deaf = MemoryNetwork::new(4, [(0, 1), (0, 2)]).with(1, Behaviour::Refuses);
+    let mut news = Vec::new();
+    for _ in 0..4 {
+        news.extend(watcher.round(&deaf).await.news);
+    }
+    assert_eq!(news, ["-1 refused"]);
 }
 
 #[tokio::test]

@@ -30,6 +30,9 @@ pub(super) struct View {
 pub(super) enum Extent {
     /// A peer missing from the round is gone.
     Whole,
+    /// The first seed has not responded, so a peer missing from the round may be newer than its last
+    /// response.
+    WithoutSeed,
     /// The round timed out, so it is inconclusive for peers that didn't respond.
     CutShort,
 }
@@ -129,13 +132,15 @@ impl View {
                 }
             };
         }
-        if extent == Extent::CutShort {
+        if extent != Extent::Whole {
+            let is_cut_short = extent == Extent::CutShort;
             let room = found.crawl.limits.max_peers.saturating_sub(now.len());
-            let is_unsaid =
-                |id: &str| by_id.get(id).is_none_or(|peer| peer.status != PeerStatus::Answered);
+            let is_unsaid = |id: &str| {
+                by_id.get(id).is_none_or(|peer| is_cut_short && peer.status != PeerStatus::Answered)
+            };
             let kept = before.iter().filter(|(id, _)| is_unsaid(id)).take(room);
             kept.for_each(|(id, peer)| drop(now.insert(id.clone(), peer.clone())));
-            gone.retain(|id| self.gone.contains(id));
+            gone.retain(|id| !is_cut_short || self.gone.contains(id));
         }
         for (id, known) in before.iter_mut().filter(|(id, _)| self.live.contains(*id)) {
             gone.remove(id);

@@ -78,6 +78,9 @@ pub(in crate::catalog) fn empties(world: &mut World) -> Result<Finding> {
     world.kill(&[4]);
     await_standing(world, SCHEDULER, "isolated")?;
     world.expect(SCHEDULER, &["peers", "--local"], 3)?;
+    // An observer on the same machine is a neighbour, but says nothing about the line.
+    world.cli(SCHEDULER, &["peers", "--gossip", "--min-peers", "3", "--timeout", "8"])?;
+    world.expect(SCHEDULER, &["peers", "--local"], 3)?;
     Ok(Finding::count(0))
 }
 
