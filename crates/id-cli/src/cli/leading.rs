@@ -12,7 +12,7 @@ use clap::{Arg, Command};
 ///
 /// Returns `words` unchanged if they have no complete subcommand, so that clap reports that.
 pub(crate) fn move_after_subcommand(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
-    let mut rest = words.iter().cloned();
+    let mut rest = words.iter().cloned().peekable();
     let mut kept: Vec<_> = rest.next().into_iter().collect();
     let (mut command, mut moved) = (root, Vec::new());
     while command.has_subcommands() {
@@ -25,9 +25,7 @@ pub(crate) fn move_after_subcommand(root: &Command, words: Vec<OsString>) -> Vec
             "--" | "-h" | "--help" | "-V" | "--version" => return words,
             flag if flag.starts_with('-') => {
                 moved.push(word.clone());
-                if takes_value(root, flag) {
-                    moved.extend(rest.next());
-                }
+                moved.extend(rest.next_if(|next| is_value(root, flag, &next.to_string_lossy())));
             }
             name => {
                 let Some(subcommand) = command.find_subcommand(name) else { return words };
@@ -39,17 +37,25 @@ pub(crate) fn move_after_subcommand(root: &Command, words: Vec<OsString>) -> Vec
     kept.into_iter().chain(moved).chain(rest).collect()
 }
 
-/// Returns whether `flag` takes exactly the next word as its value in any subcommand.
-fn takes_value(command: &Command, flag: &str) -> bool {
+/// Returns whether `next` is the value of `flag`.
+fn is_value(root: &Command, flag: &str, next: &str) -> bool {
+    let has_value = |arg: &Arg| {
+        arg.get_action().takes_values() && arg.get_num_args().is_none_or(|n| n == 1.into())
+    };
+    // `--wait` is a switch of `peers`, and has a value for `drain`.
+    let may_be_switch = is_option(root, flag, &|arg| !has_value(arg));
+    let looks_like_value = !next.starts_with('-') && root.find_subcommand(next).is_none();
+    is_option(root, flag, &has_value) && (looks_like_value || !may_be_switch)
+}
+
+/// Returns whether `flag` is such an option in any subcommand.
+fn is_option(command: &Command, flag: &str, is_such: &dyn Fn(&Arg) -> bool) -> bool {
     let is_flag = |arg: &&Arg| {
         arg.get_long().is_some_and(|long| flag == format!("--{long}"))
             || arg.get_short().is_some_and(|short| flag == format!("-{short}"))
     };
-    let has_value = |arg: &Arg| {
-        arg.get_action().takes_values() && arg.get_num_args().is_none_or(|n| n == 1.into())
-    };
-    command.get_arguments().filter(is_flag).any(has_value)
-        || command.get_subcommands().any(|subcommand| takes_value(subcommand, flag))
+    command.get_arguments().filter(is_flag).any(is_such)
+        || command.get_subcommands().any(|subcommand| is_option(subcommand, flag, is_such))
 }
 
 #[cfg(test)]

@@ -85,9 +85,9 @@ pub(crate) struct PeersArgs {
     #[arg(long, value_name = "NAME|ID,…", value_delimiter = ',')]
     pub(crate) expect: Vec<String>,
 
-    /// Wait until the list is complete, and meets --min-peers, --expect and the filters
+    /// Wait until --min-peers, --expect and the filters are met
     ///
-    /// A filter must select a peer. Without NODE, this also waits for this machine's node to start.
+    /// The list must be complete, and a filter must select a peer. Without NODE, this also waits for this machine's node to start.
     /// The wait lasts for at most --timeout, and a crawl after it may take as long again.
     #[arg(long, conflicts_with = "gossip")]
     pub(crate) wait: bool,
