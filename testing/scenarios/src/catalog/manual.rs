@@ -57,7 +57,7 @@ executed! {
     PROMETHEUS:      "guides/prometheus",           3;
     RELAYS:          "guides/relays",               6;
     REVOCATION:      "guides/revocation",           5;
-    SCRIPTS:         "guides/scripts",              7;
+    SCRIPTS:         "guides/scripts",              9;
     SERVICES:        "guides/services",             10;
     SETTINGS:        "guides/settings",             4;
     NO_ROSTER:       "guides/shared-secret",        6;

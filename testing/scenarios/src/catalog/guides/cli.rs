@@ -34,7 +34,8 @@ pub(crate) fn scripts(world: &mut World) -> Result<Finding> {
     world.move_home(7, Nat::Strict)?;
     let [cellar, others @ .., laptop] =
         machines(world, ["cellar", "db-1", "db-2", "db-3", "db-4", "db-5", "laptop"]);
-    let [five, live, failed, forgers, sheet, diff, resume] = manual::SCRIPTS.commands()?;
+    let [five, wait, own, live, failed, forgers, sheet, diff, resume] =
+        manual::SCRIPTS.commands()?;
     // Without a hub, the laptop is an example of a peer that cannot be dialled.
     let _founder = cellar.start_node("id-node init office --serve-relay=false")?;
     cellar.expect(&five, 3, &[])?;
@@ -42,7 +43,10 @@ pub(crate) fn scripts(world: &mut World) -> Result<Finding> {
     cellar.run(&diff)?;
 
     let _members = others.iter().map(|it| cellar.invite(*it)).collect::<Result<Vec<_>>>()?;
+    cellar.expect(&format!("{wait} && cat peers.json"), 0, &["db-1"])?;
     cellar.eventually(&five, &[])?;
+    let name = cellar.run(&own)?;
+    ensure!(name == "cellar", "this machine is called {name}");
     cellar.expect(&diff, 1, &["db-5"])?;
     cellar.run(&format!("{forgers} >forgers && ! grep . forgers"))?;
     cellar.expect(&format!("{sheet} && cat machines.csv"), 0, &[r#""db-5","here","10."#])?;
