@@ -217,7 +217,9 @@ impl PeersSettings {
         };
         // For the plain table, query only the start node, which already knows which peers are up.
         // Dialling them would only add a wait for peers behind firewalls.
-        if args.is_plain_table() && !is_verbose && target.is_some() {
+        // A wait has ended by that node's list, which a crawl could only contradict.
+        let has_waited = args.wait && args.dialling_option().is_none();
+        if (has_waited || args.is_plain_table() && !is_verbose) && target.is_some() {
             limits.max_depth = Depth::Hops(0);
             if !args.limits_peers() {
                 limits.max_peers = MAX_LISTED;

@@ -343,6 +343,7 @@ async fn wait_ends_when_its_conditions_are_met() {
     let own = json!(first.id().to_string());
     for (child, own) in waiting.into_iter().zip([&own, &own, &own, &Value::Null]) {
         let document = awaited(child).await;
+        assert_eq!(document["summary"]["asked"], 1, "a wait dials no peer");
         assert!(document["peers"].as_array().unwrap().iter().any(|it| it["name"] == "late"));
         assert_eq!((&document["self"], &document["crawl"]["complete"]), (own, &json!(true)));
     }
