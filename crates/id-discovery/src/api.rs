@@ -11,6 +11,8 @@ pub mod endpoint;
 mod find;
 pub mod internals;
 pub(crate) mod invitation;
+#[cfg(feature = "daemon")]
+pub mod line;
 pub(crate) mod loss;
 #[cfg(feature = "daemon")]
 mod observer;

@@ -5,6 +5,7 @@ pub(crate) mod address_book;
 pub(crate) mod admission;
 pub(crate) mod advertise;
 pub(crate) mod announce;
+pub(crate) mod arrivals;
 pub(crate) mod canary;
 pub(crate) mod clock;
 pub(crate) mod closer;

@@ -1,7 +1,7 @@
 //! The way to this machine's node: a Unix socket, or a named pipe on Windows.
 //!
 //! A connection carries one request. The node sends its id, and the caller sends one byte: [`RPC`]
-//! and a framed request of `id/meta/1`, or [`SERVICES`]. The node responds as it does over QUIC, and
+//! and a framed request of `id/meta/1`, [`SERVICES`], or [`LINES`] and a frame. The node responds, and
 //! closes the connection. The caller cancels the request by closing it.
 
 #[cfg(unix)]
@@ -32,6 +32,8 @@ use crate::{AskError, FailKind, frame::write_frame};
 pub const RPC: u8 = 0;
 /// Requests the list of services. The response is that of their `List` request.
 pub const SERVICES: u8 = 1;
+/// Precedes the owner's request to measure the node's lines. The response is one frame.
+pub const LINES: u8 = 2;
 
 /// Delay before another attempt while the listener's queue is full. Origin: a guess.
 const BUSY_DELAY: Duration = Duration::from_millis(20);
@@ -132,6 +134,17 @@ impl Socket {
     /// Requests the list of services, and returns the stream of its messages. Has no timeout.
     pub async fn services(&self) -> Result<impl AsyncRead + Send + Unpin + use<>, AskError> {
         self.open(SERVICES).await
+    }
+
+    /// Sends an encoded request to measure lines, and returns the stream of its response. Has no
+    /// timeout.
+    pub async fn lines(
+        &self,
+        request: &[u8],
+    ) -> Result<impl AsyncRead + Send + Unpin + use<>, AskError> {
+        let mut stream = self.open(LINES).await?;
+        write_frame(&mut stream, request).await.map_err(|it| self.lost(&it))?;
+        Ok(stream)
     }
 
     async fn open(&self, kind: u8) -> Result<Stream, AskError> {

@@ -76,6 +76,19 @@ impl Discovery {
         crate::rpc::local::LocalService::new(audience, self.0.host().networks.clone())
     }
 
+    /// Returns the server of local programs' requests to measure the node's lines.
+    #[cfg(feature = "daemon")]
+    #[doc(hidden)]
+    pub fn line_meter(&self) -> super::line::Meter {
+        super::line::Meter::new(self.endpoint().clone(), self.reader())
+    }
+
+    /// Returns the means to wait for the knocks of a caller that measures its line.
+    #[doc(hidden)]
+    pub fn arrivals(&self) -> crate::net::arrivals::Arrivals {
+        self.0.host().addresses.knocks.arrivals().clone()
+    }
+
     /// Returns the membership check, for outgoing connections.
     #[doc(hidden)]
     pub fn gate(&self) -> Gate {

@@ -13,7 +13,7 @@ pub use id_core::{
 pub use crate::rpc::local::LocalService;
 #[cfg(feature = "daemon")]
 pub use crate::{
-    api::{beacon, endpoint, observer::Observer, probe},
+    api::{beacon, endpoint, line, observer::Observer, probe},
     bootstrap::checkup,
 };
 pub use crate::{
@@ -21,6 +21,7 @@ pub use crate::{
     net::{
         access::Access,
         advertise::MAX_ADVERTISED,
+        arrivals::{Arrivals, Nonce},
         closer::Closer,
         hosts::{HostConfig, MAX_SEEDS},
         http::{fetch, fetch_head},

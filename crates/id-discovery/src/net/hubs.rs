@@ -104,6 +104,11 @@ impl HubConfig {
         self.relay_error.get_or_init(|| error);
     }
 
+    #[cfg(feature = "daemon")]
+    pub(crate) fn known(&self) -> Vec<Known> {
+        self.lock().clone()
+    }
+
     /// Returns the number of hubs that are up, and of the others.
     pub fn n_hubs(&self) -> (u64, u64) {
         let known = self.lock();

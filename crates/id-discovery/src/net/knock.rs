@@ -16,13 +16,15 @@ use id_core::{Bucket, Rate};
 use id_proto::iroh_base::{EndpointAddr, PublicKey, SecretKey};
 use iroh::{
     Endpoint,
-    endpoint::{Incoming, IncomingAddr},
+    endpoint::{ConnectError, Incoming, IncomingAddr},
     protocol::IncomingFilterOutcome,
 };
 use tokio::{
     sync::broadcast,
     time::{Instant, timeout},
 };
+
+use super::arrivals::{Arrivals, Nonce};
 
 /// The ALPN of a knock. A response appends the id.
 pub(crate) const ALPN: &[u8] = b"id/knock/1";
@@ -34,10 +36,6 @@ const RESPONSES: Rate = Rate { burst: 32, gap: Duration::from_millis(250) };
 /// Timeout of a connection attempt. Origin: it allows for one retransmission, which QUIC sends
 /// after one second.
 const TIMEOUT: Duration = Duration::from_millis(1500);
-
-/// A random value that a response must repeat, so that off-path hosts cannot forge the reported
-/// address.
-type Nonce = [u8; 8];
 
 /// The content of an attempt's ALPN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,18 +81,26 @@ impl Message {
 
 /// The requests and responses that an endpoint receives. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Knocks(broadcast::Sender<(SocketAddr, Message)>);
+pub(crate) struct Knocks(broadcast::Sender<(SocketAddr, Message)>, Arrivals);
 
 impl Default for Knocks {
     fn default() -> Self {
-        Self(broadcast::Sender::new(RESPONSES.burst as usize))
+        Self(broadcast::Sender::new(RESPONSES.burst as usize), Arrivals::default())
     }
 }
 
 impl Knocks {
+    /// Returns the means to wait for requests for an address.
+    pub(crate) fn arrivals(&self) -> &Arrivals {
+        &self.1
+    }
+
     /// Returns the outcome for a request or a response, and `None` for any other attempt.
     pub(crate) fn filter(&self, incoming: &Incoming) -> Option<IncomingFilterOutcome> {
         let message = Message::parse(&incoming.decrypt()?.alpns()?.next()?.ok()?)?;
+        if let Message::AddrRequest(nonce) = &message {
+            self.1.record(nonce);
+        }
         // A forged source address must not direct the response at a third party.
         if matches!(message, Message::Knock | Message::AddrRequest(_))
             && !incoming.remote_addr_validated()
@@ -169,12 +175,30 @@ impl Knocks {
     }
 }
 
+/// Returns whether the node at `addr` refuses a request for the address, which shows that UDP passes
+/// both ways. The caller sets the timeout.
+#[cfg(feature = "daemon")]
+pub(crate) async fn round_trip(endpoint: &Endpoint, addr: SocketAddr, nonce: Nonce) -> bool {
+    use iroh::endpoint::{ConnectingError, ConnectionError::ConnectionClosed};
+    matches!(
+        dial(endpoint, addr, Message::AddrRequest(nonce)).await,
+        Some(ConnectError::Connecting {
+            source: ConnectingError::ConnectionError { source: ConnectionClosed(_), .. },
+            ..
+        })
+    )
+}
+
 async fn attempt(endpoint: &Endpoint, addr: SocketAddr, message: Message) {
+    let _ = timeout(TIMEOUT, dial(endpoint, addr, message)).await;
+}
+
+async fn dial(endpoint: &Endpoint, addr: SocketAddr, message: Message) -> Option<ConnectError> {
     // Dial a dummy id that is unique to the address, because iroh sends a handshake to all
     // addresses that it knows for an id.
     let seed = blake3::keyed_hash(super::canary::ID.as_bytes(), addr.to_string().as_bytes());
     let peer = EndpointAddr::new(SecretKey::from_bytes(seed.as_bytes()).public());
-    let _ = timeout(TIMEOUT, endpoint.connect(peer.with_ip_addr(addr), &message.to_alpn())).await;
+    endpoint.connect(peer.with_ip_addr(addr), &message.to_alpn()).await.err()
 }
 
 #[cfg(test)]
