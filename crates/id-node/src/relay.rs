@@ -21,7 +21,7 @@ use std::{io, net::SocketAddr, num::NonZeroU32, sync::Arc, thread};
 
 use id_discovery::{
     Discovery,
-    daemon::{Gate, Protocol, Reader, RelayCounts},
+    daemon::{Arrivals, Gate, Protocol, Reader, RelayCounts},
 };
 use id_proto::iroh_base::PublicKey;
 use iroh::Endpoint;
@@ -76,10 +76,12 @@ impl Listener {
         let protocol = outer_addr::protocol(admission.clone());
         let (me, stop, (done, has_ended)) =
             (node.endpoint().id(), CancellationToken::new(), oneshot::channel());
-        let guard = stop.clone().drop_guard();
+        let (guard, arrivals) = (stop.clone().drop_guard(), node.arrivals());
         let serve = move || {
             let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(stop.run_until_cancelled(self.serve(me, admission))).unwrap_or(Ok(()))
+            runtime
+                .block_on(stop.run_until_cancelled(self.serve(me, admission, arrivals)))
+                .unwrap_or(Ok(()))
         };
         let thread = thread::Builder::new().name("relay".to_owned());
         let spawned = thread.spawn(move || done.send(serve()));
@@ -91,7 +93,12 @@ impl Listener {
         (node.supervisor().spawn("relay", supervise), protocol)
     }
 
-    async fn serve(self, me: PublicKey, admission: Admission) -> io::Result<()> {
+    async fn serve(
+        self,
+        me: PublicKey,
+        admission: Admission,
+        arrivals: Arrivals,
+    ) -> io::Result<()> {
         let listeners = self.sockets.into_iter().map(TcpListener::from_std);
         let listeners = listeners.collect::<io::Result<_>>()?;
         // The services and the rest of the node keep half of the file descriptors.
@@ -99,7 +106,7 @@ impl Listener {
         let room = usize::try_from(files / 2).unwrap_or(usize::MAX)
             - accept::MAX_HANDSHAKES.min(files as usize / 4);
         let clients = Clients::new(admission, room.min(MAX_CLIENTS), self.rate, self.counts);
-        tokio::join!(accept::run(listeners, me, clients.clone()), clients.review());
+        tokio::join!(accept::run(listeners, me, clients.clone(), arrivals), clients.review());
         Ok(())
     }
 }

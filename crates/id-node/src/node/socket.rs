@@ -14,10 +14,13 @@ use std::{io, path::Path, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use futures::{pending, poll};
 use id_client::{
-    frame::read_frame,
-    local::socket::{Audience, RPC, SERVICES},
+    frame::{read_frame, write_frame},
+    local::socket::{Audience, LINES, RPC, SERVICES},
 };
-use id_discovery::daemon::LocalService;
+use id_discovery::daemon::{
+    LocalService,
+    line::{MAX_MESSAGE_LEN, Meter},
+};
 use id_proto::{iroh_base::PublicKey, limits::MAX_REQUEST_LEN};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -65,6 +68,7 @@ impl Node {
             audience,
             rpc: self.discovery.local_service(audience),
             services: self.served.services.get().cloned(),
+            meter: self.discovery.line_meter(),
             guest_time: TimeShare::default(),
         };
         let supervisor = self.discovery.supervisor().untracked();
@@ -77,7 +81,15 @@ struct Server {
     audience: Audience,
     rpc: LocalService,
     services: Option<Reporter>,
+    meter: Meter,
     guest_time: TimeShare,
+}
+
+/// The request of a connection.
+enum Request {
+    Rpc(Vec<u8>),
+    Services,
+    Lines(Vec<u8>),
 }
 
 impl Server {
@@ -121,9 +133,14 @@ impl Server {
             match input.read_u8().await? {
                 RPC => {
                     let frame = read_frame(&mut input, MAX_REQUEST_LEN).await;
-                    Ok(Some(frame.map_err(io::Error::other)?.unwrap_or_default()))
+                    Ok(Request::Rpc(frame.map_err(io::Error::other)?.unwrap_or_default()))
                 }
-                SERVICES => Ok(None),
+                SERVICES => Ok(Request::Services),
+                // Guests cannot make the node send packets.
+                LINES if self.audience == Audience::Owner => {
+                    let frame = read_frame(&mut input, MAX_MESSAGE_LEN).await;
+                    Ok(Request::Lines(frame.map_err(io::Error::other)?.unwrap_or_default()))
+                }
                 _ => Err(io::Error::from(io::ErrorKind::Unsupported)),
             }
         };
@@ -131,9 +148,13 @@ impl Server {
         activity.on_request();
         let respond = async {
             match (&request, &self.services) {
-                (Some(request), _) => self.rpc.respond(request, &mut output).await,
-                (None, Some(services)) => services.send_list(&mut output).await,
-                (None, None) => Ok(()),
+                (Request::Rpc(request), _) => self.rpc.respond(request, &mut output).await,
+                (Request::Services, Some(services)) => services.send_list(&mut output).await,
+                (Request::Services, None) => Ok(()),
+                (Request::Lines(request), _) => match Box::pin(self.meter.respond(request)).await {
+                    Some(response) => write_frame(&mut output, &response).await,
+                    None => Ok(()),
+                },
             }
         };
         tokio::select! {

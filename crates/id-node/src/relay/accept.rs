@@ -11,6 +11,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use futures::future::select_all;
 use hyper::header::SEC_WEBSOCKET_PROTOCOL;
+use id_discovery::daemon::{Arrivals, line::ARRIVAL_TIME};
 use id_proto::iroh_base::PublicKey;
 use iroh_relay::{MAX_PACKET_SIZE, http::ProtocolVersion, protos::handshake, server::Access};
 use tokio::{
@@ -44,7 +45,12 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 const MAX_UNSENT: u32 = 64 << 10;
 
 /// Never returns.
-pub(super) async fn run(listeners: Vec<TcpListener>, me: PublicKey, clients: Arc<Clients>) {
+pub(super) async fn run(
+    listeners: Vec<TcpListener>,
+    me: PublicKey,
+    clients: Arc<Clients>,
+    arrivals: Arrivals,
+) {
     let mut pending: Vec<(IpAddr, AbortHandle)> = Vec::new();
     loop {
         let accepted = select_all(listeners.iter().map(|it| Box::pin(it.accept()))).await.0;
@@ -59,7 +65,7 @@ pub(super) async fn run(listeners: Vec<TcpListener>, me: PublicKey, clients: Arc
             task.abort();
             clients.refuse(from, Refusal::Handshakes);
         }
-        let greeting = greet(stream, addr.ip(), me, clients.clone());
+        let greeting = greet(stream, addr.ip(), me, clients.clone(), arrivals.clone());
         pending.push((source(addr.ip()), tokio::spawn(greeting).abort_handle()));
     }
 }
@@ -83,11 +89,18 @@ fn source(ip: IpAddr) -> IpAddr {
 }
 
 /// Serves a connection until it is a client, or has ended.
-async fn greet(stream: TcpStream, from: IpAddr, me: PublicKey, clients: Arc<Clients>) {
-    let error = match timeout(HANDSHAKE_TIMEOUT, respond(stream, from, me, &clients)).await {
-        Ok(result) => result.err(),
-        Err(elapsed) => Some(elapsed.into()),
-    };
+async fn greet(
+    stream: TcpStream,
+    from: IpAddr,
+    me: PublicKey,
+    clients: Arc<Clients>,
+    arrivals: Arrivals,
+) {
+    let error =
+        match timeout(HANDSHAKE_TIMEOUT, respond(stream, from, me, &clients, &arrivals)).await {
+            Ok(result) => result.err(),
+            Err(elapsed) => Some(elapsed.into()),
+        };
     error.inspect(|error| debug!(%from, "a handshake with the relay has failed: {error:#}"));
 }
 
@@ -96,8 +109,9 @@ async fn respond(
     from: IpAddr,
     me: PublicKey,
     clients: &Arc<Clients>,
+    arrivals: &Arrivals,
 ) -> Result<()> {
-    let mut head = Vec::new();
+    let (mut head, mut padding) = (Vec::new(), String::new());
     while !head.ends_with(b"\r\n\r\n") {
         let room = MAX_REQUEST_LEN - head.len();
         let len = (&mut stream).take(room as u64).read_buf(&mut head).await?;
@@ -114,9 +128,19 @@ async fn respond(
             "400 Bad Request"
         }
         Route::Probe => "200 OK",
+        // The wait counts as a handshake, and is bounded with those.
+        Route::Arrival(nonce) => match timeout(ARRIVAL_TIME, arrivals.wait(nonce)).await {
+            Ok(()) => "200 OK",
+            Err(_) => "204 No Content",
+        },
+        Route::Padding => {
+            padding = format!("Padding: {}\r\n", "0".repeat(head.len()));
+            "200 OK"
+        }
         Route::NotFound => "404 Not Found",
     };
-    let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    let response =
+        format!("HTTP/1.1 {status}\r\n{padding}Content-Length: 0\r\nConnection: close\r\n\r\n");
     Ok(stream.write_all(response.as_bytes()).await?)
 }
 

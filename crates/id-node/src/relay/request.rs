@@ -1,6 +1,10 @@
 //! Routes the one HTTP request of a connection. Sans-IO.
 
 use httparse::{EMPTY_HEADER, Header, Request, Status};
+use id_discovery::daemon::{
+    Nonce,
+    line::{ARRIVAL_PATH, PADDING_PATH},
+};
 use id_proto::{
     hub::{BINDING_HEADER, Hub},
     iroh_base::PublicKey,
@@ -20,6 +24,10 @@ pub(super) enum Route<'a> {
     Unsupported,
     /// A measurement of the latency, or a check of the hub's id.
     Probe,
+    /// Whether a knock with this nonce arrives by UDP.
+    Arrival(Nonce),
+    /// A response that is as long as the request.
+    Padding,
     /// Any other path, including that of another hub, or an invalid request.
     NotFound,
 }
@@ -45,8 +53,17 @@ pub(super) fn route<'a>(head: &'a [u8], me: &PublicKey) -> Route<'a> {
         "/relay" => Route::Unsupported,
         "/ping" => Route::Probe,
         _ if path == own => Route::Probe,
-        _ => Route::NotFound,
+        _ => path.strip_prefix(&own).and_then(measurement).unwrap_or(Route::NotFound),
     }
+}
+
+/// Returns the route of a `path` below the hub's own, by which a caller measures its line.
+fn measurement(path: &str) -> Option<Route<'static>> {
+    if path == PADDING_PATH {
+        return Some(Route::Padding);
+    }
+    let digits = path.strip_prefix(ARRIVAL_PATH).filter(|it| it.len() == 16)?;
+    Some(Route::Arrival(u64::from_str_radix(digits, 16).ok()?.to_be_bytes()))
 }
 
 fn offers_version(headers: &[Header<'_>]) -> bool {
@@ -91,6 +108,11 @@ mod tests {
             (format!("{own}ping"), "", Route::Probe),
             (own.clone(), "", Route::Probe),
             (format!("{other}relay"), OFFER, Route::NotFound),
+            (format!("{own}arrival/4142434445464748"), "", Route::Arrival(*b"ABCDEFGH")),
+            (format!("{own}arrival/41"), "", Route::NotFound),
+            (format!("{other}arrival/4142434445464748"), "", Route::NotFound),
+            (format!("{own}padding"), "", Route::Padding),
+            ("/padding".to_owned(), "", Route::NotFound),
             (other, "", Route::NotFound),
             ("/".to_owned(), "", Route::NotFound),
             ("/ping".to_owned(), "no colon", Route::NotFound),

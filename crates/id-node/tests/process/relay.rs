@@ -3,7 +3,10 @@
 use std::{fs, net::TcpListener, path::Path};
 
 use futures::{SinkExt, StreamExt};
-use id_discovery::daemon::data_dir::last_network;
+use id_discovery::daemon::{
+    data_dir::last_network,
+    line::{self, Cause, Port, Report, Target},
+};
 use id_node::{
     id_client::{
         Hubs, crypto_provider,
@@ -233,4 +236,34 @@ async fn only_a_new_network_turns_the_relay_on() {
     }
     let public = id_node().args(["--ephemeral", "--serve-relay", "config", "show"]).run().await;
     public.assert_code(2).assert_one_line(&["requires a private network"]);
+}
+
+#[tokio::test]
+async fn stranger_can_measure_its_line() {
+    let founder = Founder::start().await;
+    let options = id_discovery::daemon::endpoint::EndpointOptions {
+        bind: Some("127.0.0.1:0".parse().unwrap()),
+        relay: id_discovery::Relay::Disabled,
+        ..Default::default()
+    };
+    let endpoint = id_discovery::daemon::endpoint::bind(options).await.unwrap();
+    let lines = line::measure(&endpoint, Port::Temporary, Target::all(&[founder.hub], &[])).await;
+    let report = Report::of(&lines).unwrap();
+    assert_eq!((report.cause, report.max_packet), (Cause::None, Some(1500)), "{lines:?}");
+
+    let get = |path: &str| format!("GET {}{path} HTTP/1.1\r\n\r\n", Hub::path(&founder.hub.id));
+    let padded = founder.request(get("padding").as_bytes()).await;
+    assert!(padded.contains(&"0".repeat(get("padding").len())), "{padded}");
+    let arrival = get("arrival/4142434445464748");
+    assert!(founder.request(arrival.as_bytes()).await.starts_with("HTTP/1.1 204"));
+    let knock = async {
+        let peer = id_node::iroh::EndpointAddr::new(founder.hub.id).with_ip_addr(founder.hub.addr);
+        loop {
+            endpoint.connect(peer.clone(), b"id/addr/1ABCDEFGH").await.expect_err("it is refused");
+        }
+    };
+    tokio::select! {
+        response = founder.request(arrival.as_bytes()) => assert!(response.starts_with("HTTP/1.1 200")),
+        () = knock => {}
+    }
 }

@@ -9,6 +9,7 @@ use id_discovery::{
         data_dir::{self, RuntimeFile},
         endpoint::{self, EndpointOptions},
         enrolment::{self, EnrolAction, Request, Search, Sponsor, Stored},
+        line::{self, Port, Report},
     },
     id_client::Client,
 };
@@ -200,6 +201,11 @@ impl Join {
                 true => enrolment::join_before_start(endpoint, dir, invitation, name, search).await,
                 false => enrolment::join(endpoint, dir, invitation, name, search).await,
             };
+            if let Err(error @ EnrolError::Unreachable(_)) = &sponsor
+                && let Some(cause) = broken_line(endpoint, &search.peers).await
+            {
+                bail!("{error}. Most likely, {cause}");
+            }
             let sponsor = sponsor.map_err(with_advice)?;
             // The member that was contacted will dial this port first.
             let port = endpoint.bound_sockets().first().map(|addr| addr.port());
@@ -250,6 +256,12 @@ pub(super) fn may_have_used(stored: &Stored, invitation: &RosterInvitation) -> b
         stored.me.is_some_and(|me| it.users.contains(&me))
             || (it.lease_secs.is_some() && stored.member().is_none())
     })
+}
+
+/// Describes the fault of the line to `peers`, if it stops the UDP that a join needs.
+async fn broken_line(endpoint: &Endpoint, peers: &[EndpointAddr]) -> Option<String> {
+    let lines = line::measure(endpoint, Port::OfNode, line::Target::all(&[], peers)).await;
+    Report::of(&lines).filter(|it| it.carries_quic == Some(false))?.hint()
 }
 
 fn with_advice(error: EnrolError) -> anyhow::Error {
