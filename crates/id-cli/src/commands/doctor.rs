@@ -1,5 +1,6 @@
 //! `doctor`: gathers the facts for a diagnosis.
 
+mod line;
 mod listed;
 pub(super) mod local;
 mod network;
@@ -24,6 +25,7 @@ use id_client::{
         iroh_base::{EndpointAddr, PublicKey},
     },
     iroh::Endpoint,
+    local::socket::Audience,
 };
 use id_discovery::{
     Relay,
@@ -99,7 +101,8 @@ pub(crate) async fn run(args: DoctorArgs, local: &LocalNode) -> Result<Exit> {
         settings.data_dir.as_deref().filter(has_same_relays).and_then(endpoint::saved_token);
     settings.relay = settings.relay.with_token(token.as_deref());
     let doctor = DoctorRun::new(settings, &args.nodes).await?;
-    let facts = doctor.examine(has_settings(&args) || !args.nodes.is_empty(), is_enrolled).await;
+    let is_trial = has_settings(&args) || !args.nodes.is_empty();
+    let facts = doctor.examine(local, is_trial, is_enrolled).await;
     let as_node = doctor.as_node.get().map(|it| it.endpoint.clone());
     let endpoints = [Some(doctor.endpoint.clone()), as_node].into_iter().flatten();
     let closed = join_all(endpoints.map(|endpoint| async move { endpoint.close().await }));
@@ -201,7 +204,7 @@ impl DoctorRun {
     }
 
     /// Runs all probes at once.
-    async fn examine(&self, is_trial: bool, is_enrolled: bool) -> Facts {
+    async fn examine(&self, node: &LocalNode, is_trial: bool, is_enrolled: bool) -> Facts {
         let (instance, runtime) = match self.settings.data_dir.clone().filter(|_| !is_enrolled) {
             Some(dir) => (Instance::Unenrolled(dir), None),
             None => local::instance(&self.settings).await,
@@ -234,7 +237,15 @@ impl DoctorRun {
             let node = runtime.as_ref().filter(|_| matches!(own, Own::Answers(_)))?;
             within("listed peers", listed::dial(self, node.endpoint_addr())).await?
         };
-        let (seeds, listed, names, (relays, outside), dht, mdns, (mut peers, heard)) = tokio::join!(
+        let line = async {
+            // The settings may be those of another node than this machine's.
+            let is_subject =
+                matches!(own, Own::Answers(_)) && node.addr().map(|it| it.id) == own_id;
+            let socket = if is_subject { node.socket(Audience::Owner).await.ok() } else { None };
+            within("line", Box::pin(line::measure(self, socket.as_ref()))).await?
+        };
+        let (line, seeds, listed, names, (relays, outside), dht, mdns, (mut peers, heard)) = tokio::join!(
+            line,
             peers::seeds(self),
             listed,
             within("names", network::names(self)),
@@ -264,6 +275,7 @@ impl DoctorRun {
             own,
             routes: network::routes(),
             names: names.unwrap_or_default(),
+            line,
             outside,
             relays,
             dht,

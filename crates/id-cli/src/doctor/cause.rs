@@ -12,6 +12,7 @@ const ORDER: &[Step] = &[
     Step::Standing,
     Step::Ip,
     Step::Dns,
+    Step::Line,
     Step::Udp,
     Step::Nat,
     Step::Clock,
@@ -38,9 +39,11 @@ pub(super) fn sentence(findings: &[Finding], facts: &Facts) -> String {
         return format!("Most likely the cause is {}: {}.", fault.step.as_str(), fault.seen);
     }
     let (n_peers, config) = (facts.n_peers(), &facts.config);
-    // A dead hub or a lost member matters more than a standing's advice.
-    let outage =
-        facts.dead_hubs().map(|_| Step::Relay).or(facts.lost_members().map(|_| Step::Peers));
+    // A broken line, a dead hub or a lost member matters more than a standing's advice.
+    let line = facts.line.as_ref().is_some_and(|it| it.is_blocking).then_some(Step::Line);
+    let outage = line
+        .or(facts.dead_hubs().map(|_| Step::Relay))
+        .or(facts.lost_members().map(|_| Step::Peers));
     let outage =
         findings.iter().find(|it| Some(it.step) == outage && it.verdict == Verdict::Warning);
     if let Some(advice) = facts.reach_advice().filter(|_| n_peers == 0) {

@@ -15,6 +15,7 @@ use id_discovery::{
     daemon::{
         HUB_ADVICE_CHANNEL, HUBS_CHANNEL,
         checkup::{DhtCheck, MdnsCheck},
+        line::Report,
     },
 };
 use id_settings::LanOnly;
@@ -31,6 +32,8 @@ pub(crate) struct Facts {
     pub(crate) routes: Routes,
     /// Every name that the configuration needs.
     pub(crate) names: Vec<Name>,
+    /// The verdict on the measured lines. `None` if no hub or peer is known.
+    pub(crate) line: Option<Report>,
     /// `None` if no relay reports our public address.
     pub(crate) outside: Option<Outside>,
     /// Empty if no relay is configured.
@@ -350,6 +353,11 @@ impl Facts {
         channels
             .get(HUBS_CHANNEL)
             .filter(|it| *it != "none" && channels.contains_key(HUB_ADVICE_CHANNEL))
+    }
+
+    /// Returns whether a hub relays for the node.
+    pub(super) fn has_working_hub(&self) -> bool {
+        self.own_status().is_some_and(|it| it.counters.get("hubs_up").is_some_and(|n| *n > 0))
     }
 
     pub(super) fn standing(&self) -> Option<StandingState> {

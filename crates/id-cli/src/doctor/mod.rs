@@ -15,6 +15,7 @@ mod gossip;
 mod instance;
 mod ip;
 mod key;
+mod line;
 mod mdns;
 mod membership;
 mod nat;
@@ -53,7 +54,7 @@ impl Diagnosis {
     /// Judges the facts.
     pub(crate) fn of(facts: &Facts) -> Self {
         let judged: Vec<Finding> = Step::ALL.iter().map(|step| judge(*step, facts)).collect();
-        let mut findings = without_consequences(judged);
+        let mut findings = without_consequences(judged, facts);
         dns::excuse_offline_network(&mut findings, facts);
         let cause = cause::sentence(&findings, facts);
         Self { findings, cause }
@@ -97,6 +98,7 @@ fn judge(step: Step, facts: &Facts) -> Finding {
         Step::Standing => standing::judge(facts),
         Step::Ip => ip::judge(facts),
         Step::Dns => dns::judge(facts),
+        Step::Line => line::judge(facts),
         Step::Udp => udp::judge(facts),
         Step::Nat => nat::judge(facts),
         Step::Relay => relay::judge(facts),
@@ -113,16 +115,19 @@ fn judge(step: Step, facts: &Facts) -> Finding {
 }
 
 /// Marks findings that another step's fault explains as skipped.
-fn without_consequences(judged: Vec<Finding>) -> Vec<Finding> {
+fn without_consequences(judged: Vec<Finding>, facts: &Facts) -> Vec<Finding> {
     let faulty: Vec<Step> =
         judged.iter().filter(|it| it.verdict == Verdict::Fault).map(|it| it.step).collect();
     let explained = |finding: Finding| {
+        // Hubs may carry all connections, so that the line is no fault. These steps still need UDP.
+        let needs_udp = matches!(finding.step, Step::Nat | Step::Dht | Step::Mdns);
+        let line = (needs_udp && line::stops_udp(facts)).then_some(&Step::Line);
         let blamed = finding
             .step
             .depends_on()
             .iter()
             .find(|step| **step != finding.step && faulty.contains(step));
-        match (finding.verdict, blamed) {
+        match (finding.verdict, blamed.or(line)) {
             (Verdict::Fault | Verdict::Warning, Some(blamed)) => finding.because_of(*blamed),
             _ => finding,
         }

@@ -25,6 +25,8 @@ enum Reason {
     InnerAddresses,
     NoAddress,
     Relay,
+    /// A hub works, so NAT does not explain it.
+    Unknown,
     Filtered,
 }
 
@@ -81,6 +83,7 @@ impl Reason {
             _ if peer.addr.is_empty() => Self::NoAddress,
             FailKind::ForbiddenAddress => Self::InnerAddresses,
             _ if peer.addr.relay_urls().next().is_some() => Self::Relay,
+            _ if facts.has_working_hub() => Self::Unknown,
             _ if answers => Self::Unannounced,
             _ if n_shared == peer.addr.addrs.len() => Self::SharedAddresses,
             // Another node at a shared address, such as docker0's, doesn't explain the silence at
@@ -98,6 +101,7 @@ impl Reason {
             Self::InnerAddresses => "announces only inner addresses of another network",
             Self::NoAddress => "announces no address",
             Self::Relay => "no response, directly or through its relay",
+            Self::Unknown => "no response, directly or through a hub, for an unknown reason",
             Self::Filtered => "behind NAT or a firewall",
         }
     }
@@ -110,6 +114,7 @@ impl Reason {
             }
             Self::NoAddress => "start a peer without addresses with --announce-addrs auto",
             Self::Relay => "give all nodes the same --relay and ID_RELAY_TOKEN",
+            Self::Unknown => "check that its node still runs",
             Self::Filtered => {
                 "gossip reaches a peer behind NAT or a firewall, ping and files don't: fix its port \
                  with --bind and open or forward that UDP port (add --advertise HOST:PORT if the \

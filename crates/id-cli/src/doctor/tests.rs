@@ -15,7 +15,10 @@ use id_client::{
 };
 use id_discovery::{
     StandingState,
-    daemon::checkup::{DhtCheck, MdnsCheck},
+    daemon::{
+        checkup::{DhtCheck, MdnsCheck},
+        line::{Cause, Report},
+    },
 };
 
 use super::{
@@ -94,6 +97,7 @@ fn well() -> Facts {
         own: Own::Answers(Box::new(own())),
         routes: Routes { v4: Some(Ipv4Addr::new(10, 0, 0, 1).into()), v6: None },
         names: vec![name(Ok(()))],
+        line: None,
         outside: None,
         relays: vec![relay(RelayState::Connected)],
         dht: Some(dht()),
@@ -614,4 +618,56 @@ fn silent_host_is_a_fault_only_if_it_was_named() {
     let with = |why| Facts { silent_seeds: vec![(why, "10.0.0.9:4433".to_owned())], ..well() };
     assert_blamed(&with(Why::Named), Step::Peers);
     assert_eq!(verdict(&with(Why::Bootstrap), Step::Peers), Verdict::Warning);
+}
+
+fn line(cause: Cause) -> Option<Report> {
+    let is_broken = !matches!(cause, Cause::None | Cause::Unknown);
+    Some(Report {
+        cause,
+        peer: "n2".to_owned(),
+        max_packet: None,
+        carries_quic: (cause != Cause::Unknown)
+            .then_some(matches!(cause, Cause::None | Cause::Tcp)),
+        is_blocking: is_broken,
+        seen: cause.as_str().to_owned(),
+        advice: is_broken.then(|| "advice".to_owned()),
+    })
+}
+
+#[test]
+fn one_way_line_explains_mdns_and_silent_peers() {
+    let mut facts = cut_off(StandingState::Isolated, &[("hubs", "n2 is up")], &["hubs_up"]);
+    facts.line = line(Cause::UdpIn);
+    facts.peers = vec![silent(2)];
+    facts.listed = vec![listed(3, &["192.168.1.9:4433"], Dial::Failed(FailKind::Timeout))];
+    assert_blamed(&facts, Step::Line);
+    assert_eq!(verdict(&facts, Step::Udp), Verdict::Skipped);
+}
+
+#[test]
+fn broken_line_is_a_warning_while_the_hub_carries_everything() {
+    for cause in [Cause::UdpIn, Cause::UdpOut, Cause::PacketSize] {
+        let deaf = cut_off(StandingState::Member, &[], &[]).mdns;
+        let facts = Facts { line: line(cause), mdns: deaf, ..well() };
+        assert_eq!(faults(&facts), []);
+        assert_eq!(verdict(&facts, Step::Udp), Verdict::Skipped);
+        assert!(Diagnosis::of(&facts).cause.contains(&format!("but line: {}", cause.as_str())));
+    }
+}
+
+#[test]
+fn healthy_or_unknown_line_hides_no_other_fault() {
+    for cause in [Cause::None, Cause::Unknown] {
+        assert_blamed(&Facts { line: line(cause), peers: vec![silent(2)], ..well() }, Step::Peers);
+    }
+}
+
+#[test]
+fn working_hub_is_no_evidence_of_udp_or_of_a_peers_nat() {
+    let mut facts = cut_off(StandingState::Member, &[("hubs", "n2 is up")], &["hubs_up"]);
+    (facts.dht, facts.mdns, facts.peers) = (None, None, vec![silent(3)]);
+    facts.listed = vec![listed(3, &["192.168.1.9:4433"], Dial::Failed(FailKind::Timeout))];
+    assert_eq!(verdict(&facts, Step::Udp), Verdict::Warning);
+    let cause = Diagnosis::of(&facts).cause;
+    assert!(cause.contains("unknown reason") && !cause.contains("NAT"), "{cause}");
 }

@@ -5,6 +5,7 @@ use id_client::PathKind;
 use super::{
     Finding, Step,
     facts::{Dial, Facts, LocalNetwork, Peer},
+    line,
 };
 
 const STEP: Step = Step::Udp;
@@ -16,6 +17,9 @@ struct Probe {
 }
 
 pub(super) fn judge(facts: &Facts) -> Finding {
+    if line::stops_udp(facts) {
+        return Finding::skipped(STEP, "it does not pass on every line").because_of(Step::Line);
+    }
     let asked = asked(facts);
     let names = |answered: bool| -> String {
         let of = asked.iter().filter(|it| it.has_answered == answered).map(|it| it.target);
@@ -25,11 +29,11 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (false, 1..) if is_deaf(facts) => Finding::fault(
             STEP,
             format!(
-                "a firewall of this machine drops incoming UDP: {} didn't answer, and even its own \
+                "a firewall of this machine drops UDP: {} didn't answer, and even its own \
                  multicast didn't arrive",
                 names(false)
             ),
-            "allow incoming UDP, at least replies to outgoing packets (`nft list ruleset`, `ufw \
+            "allow outgoing UDP, and at least the replies to it (`nft list ruleset`, `ufw \
              status`)",
         ),
         (_, 0) => Finding::skipped(STEP, "no remote host was probed by UDP"),
@@ -78,15 +82,13 @@ fn asked(facts: &Facts) -> Vec<Probe> {
     if let Some(dht) = facts.dht.as_ref().filter(|dht| dht.n_bootstrap > 0) {
         asked.push(Probe { target: "the DHT", has_answered: dht.has_answered });
     }
-    let dialled: Vec<_> = facts
-        .peers
-        .iter()
-        .filter(|peer| !peer.is_here)
-        .filter_map(Peer::was_asked_by_udp)
-        .collect();
+    let is_relayed = !facts.relays.is_empty() || facts.has_working_hub();
+    let remote = facts.peers.iter().filter(|peer| !peer.is_here);
+    let mut dialled: Vec<_> = remote.filter_map(|peer| peer.was_asked_by_udp(is_relayed)).collect();
+    dialled.extend(facts.line.as_ref().and_then(|it| it.carries_quic));
     // Without a relay, peers stay alive only by UDP, even if none of them can be dialled.
-    let is_heard = facts.relays.is_empty()
-        && facts.listed.iter().any(|peer| matches!(peer.dial, Dial::Failed(_)));
+    let is_heard =
+        !is_relayed && facts.listed.iter().any(|peer| matches!(peer.dial, Dial::Failed(_)));
     if !dialled.is_empty() {
         asked.push(Probe { target: "peers", has_answered: is_heard || dialled.contains(&true) });
     }
@@ -94,16 +96,16 @@ fn asked(facts: &Facts) -> Vec<Probe> {
 }
 
 impl Peer {
-    /// Returns whether the peer responded over UDP, or `None` if it wasn't dialled.
-    fn was_asked_by_udp(&self) -> Option<bool> {
+    /// Returns whether the peer responded over UDP, or `None` if it wasn't dialled or that is unknown.
+    fn was_asked_by_udp(&self, is_relayed: bool) -> Option<bool> {
         use id_client::FailKind::{ForbiddenAddress, NoAddress, Timeout};
         match &self.outcome {
             Ok(answer) => Some(answer.path == PathKind::Direct),
             Err(failure) => match failure.kind {
                 NoAddress | ForbiddenAddress => None,
                 Timeout => Some(false),
-                // Any other error implies a response.
-                _ => Some(true),
+                // Any other error implies a response, but not its path.
+                _ => (!is_relayed).then_some(true),
             },
         }
     }

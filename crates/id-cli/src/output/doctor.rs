@@ -5,6 +5,7 @@ use std::{
     time::SystemTime,
 };
 
+use id_discovery::daemon::line::Cause;
 use id_render::{Tool, json, model::generated_at, sanitize};
 use serde::Serialize;
 
@@ -14,7 +15,7 @@ use crate::{
 };
 
 /// The document's version. Additions raise the minor number, breaking changes the major one.
-const FORMAT_VERSION: &str = "1.3";
+const FORMAT_VERSION: &str = "1.4";
 
 /// The JSON document, described by `docs/doctor.schema.json`.
 #[derive(Debug, Serialize)]
@@ -43,6 +44,16 @@ struct Step {
     verdict: &'static str,
     seen: String,
     advice: Option<String>,
+    #[serde(flatten)]
+    line: Option<Line>,
+}
+
+/// The further fields of the step `line`.
+#[derive(Debug, Serialize)]
+struct Line {
+    cause: &'static str,
+    max_packet: Option<u16>,
+    peer: Option<String>,
 }
 
 impl Document {
@@ -59,7 +70,7 @@ impl Document {
             },
             fault: diagnosis.fault().map(crate::doctor::Step::as_str),
             cause: diagnosis.cause.clone(),
-            steps: diagnosis.findings.iter().map(Step::new).collect(),
+            steps: diagnosis.findings.iter().map(|it| Step::new(it, facts)).collect(),
         }
     }
 
@@ -77,7 +88,7 @@ impl Document {
 
     /// Writes a line per step, its advice below it, and the cause at the end.
     pub(crate) fn render_text(&self, out: &mut impl Write) -> io::Result<()> {
-        for Step { step, verdict, seen, advice } in &self.steps {
+        for Step { step, verdict, seen, advice, .. } in &self.steps {
             writeln!(out, "{verdict:<8} {step:<14} {}", sanitize::text(seen))?;
             if let Some(advice) = advice {
                 writeln!(out, "{:<8} {:<14} {}", "", "", sanitize::text(advice))?;
@@ -89,12 +100,19 @@ impl Document {
 }
 
 impl Step {
-    fn new(finding: &Finding) -> Self {
+    fn new(finding: &Finding, facts: &Facts) -> Self {
+        let report = facts.line.as_ref();
+        let line = (finding.step == crate::doctor::Step::Line).then(|| Line {
+            cause: report.map_or(Cause::Unknown, |it| it.cause).as_str(),
+            max_packet: report.and_then(|it| it.max_packet),
+            peer: report.map(|it| it.peer.clone()),
+        });
         Self {
             step: finding.step.as_str(),
             verdict: finding.verdict.as_str(),
             seen: finding.seen.clone(),
             advice: finding.advice.clone(),
+            line,
         }
     }
 }

@@ -3,10 +3,14 @@
 use std::io::ErrorKind;
 
 use anyhow::{Result, anyhow};
-use id_client::id_proto::services::{
-    ServiceName,
-    wire::{Instance, Refusal, Request, Response},
+use id_client::{
+    id_proto::services::{
+        ServiceName,
+        wire::{Instance, Refusal, Request, Response},
+    },
+    local::socket::Audience,
 };
+use id_discovery::daemon::line::{self, Report};
 use id_render::{Row, sanitize};
 
 use super::{Call, failure, stdio};
@@ -58,13 +62,19 @@ impl Target<'_> {
     async fn request(&self, request: Request) -> Result<Call> {
         let Self { ctx, local, host, service } = *self;
         let subject = format!("{service} on {}", sanitize::text(host));
+        let is_dial = matches!(request, Request::Connect { .. });
         let mut call = Call::start(ctx, local, &subject, request).await?;
         match call.next().await? {
             Response::Done => Ok(call),
             Response::Refused(Refusal::Unreachable) => {
                 let error = call.refused(Refusal::Unreachable);
                 let is_it = |it: &Row| is_called(&it.node_id, it.name.as_deref(), host);
-                Err(with_dial_advice(error, is_it, ctx).await.into())
+                let mut error = with_dial_advice(error, is_it, ctx).await;
+                if is_dial && let Some(cause) = broken_line(ctx).await {
+                    let other = error.hint.map(|it| format!(". Otherwise, {it}"));
+                    error.hint = Some(cause + &other.unwrap_or_default());
+                }
+                Err(error.into())
             }
             Response::Refused(Refusal::Failing) => {
                 let error = call.refused(Refusal::Failing);
@@ -77,4 +87,11 @@ impl Target<'_> {
             other => Err(call.unexpected(other)),
         }
     }
+}
+
+/// Has the node measure its lines, and describes a fault that can keep it from its peers.
+async fn broken_line(ctx: &CommandContext) -> Option<String> {
+    let socket = ctx.local().socket(Audience::Owner).await.ok()?;
+    let hint = Report::of(&line::request(&socket, &[]).await?)?.hint()?;
+    Some(sanitize::text(&hint).into_owned())
 }
