@@ -21,6 +21,7 @@ mod tests;
 use std::{future::pending, net::SocketAddr, time::Duration};
 
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use id_client::AddressPolicy;
 use id_proto::{
     hub::{Hub, MAX_HUBS},
     iroh_base::{EndpointAddr, PublicKey},
@@ -56,24 +57,26 @@ pub struct Target {
     addr: SocketAddr,
     /// Whether it is a hub at an address to which the node may open TCP connections.
     is_hub: bool,
+    /// Whether a request to its TCP port is to show whether it is a hub.
+    may_be_hub: bool,
 }
 
 impl Target {
-    /// Returns the `hubs` and those that the tickets of `peers` name, and then the first IP
-    /// addresses of the other `peers`, except on loopback.
+    /// Returns the `hubs` and those that the tickets of `peers` name, and then a few IP
+    /// addresses of the other `peers`: global ones first, and none on loopback.
     pub fn all(hubs: &[Hub], peers: &[EndpointAddr]) -> Vec<Self> {
         let mut all = Vec::new();
         for Hub { id, addr } in hubs.iter().copied().chain(peers.iter().flat_map(Hub::all_in)) {
-            let hub = Self { id, name: None, addr, is_hub: true };
+            let hub = Self { is_hub: true, ..Self::peer(id, addr) };
             if all.len() < MAX_HUBS && !all.contains(&hub) {
                 all.push(hub);
             }
         }
         let others = peers.iter().filter(|peer| all.iter().all(|hub| hub.id != peer.id));
         let others = others.flat_map(|peer| peer.ip_addrs().map(|addr| Self::peer(peer.id, *addr)));
-        let others: Vec<_> =
-            others.filter(|it| !it.addr.ip().is_loopback()).take(MAX_PEERS).collect();
-        all.extend(others);
+        let mut others: Vec<_> = others.filter(|it| !it.addr.ip().is_loopback()).collect();
+        others.sort_by_key(|it| !AddressPolicy::is_global(it.addr.ip()));
+        all.extend(others.into_iter().take(MAX_PEERS));
         all
     }
 
@@ -82,8 +85,14 @@ impl Target {
         self.id
     }
 
+    /// Has the measurement find out whether this peer is a hub. That opens TCP connections, so the
+    /// address must come from an operator.
+    pub fn try_as_hub(&mut self) {
+        self.may_be_hub = true;
+    }
+
     fn peer(id: PublicKey, addr: SocketAddr) -> Self {
-        Self { id, name: None, addr, is_hub: false }
+        Self { id, name: None, addr, is_hub: false, may_be_hub: false }
     }
 }
 
@@ -133,8 +142,8 @@ pub async fn measure(endpoint: &Endpoint, port: Port, targets: Vec<Target>) -> V
 }
 
 async fn measure_one(endpoint: &Endpoint, local: SocketAddr, port: Port, target: Target) -> Line {
-    let Target { id, addr, is_hub, .. } = target;
-    let (hub, nonce) = (is_hub.then_some(Hub { id, addr }), rand::random());
+    let Target { id, addr, is_hub, may_be_hub, .. } = target;
+    let (hub, nonce) = ((is_hub || may_be_hub).then_some(Hub { id, addr }), rand::random());
     let udp_and_tcp = async {
         let small = async { tcp::small(hub?).await };
         let (has_response, small) = tokio::join!(knocks(endpoint, addr, nonce), small);
@@ -142,8 +151,8 @@ async fn measure_one(endpoint: &Endpoint, local: SocketAddr, port: Port, target:
             (Some(hub), Some((true, took))) => (hub, took),
             (_, small) => {
                 let udp = if has_response { Udp::RoundTrip } else { Udp::Silent };
-                let failure = if is_hub { Tcp::Fails } else { Tcp::Untested };
-                return (udp, small.map_or(failure, |_| Tcp::OtherServer));
+                let failure = small.map_or(Tcp::Fails, |_| Tcp::OtherServer);
+                return (udp, if is_hub { failure } else { Tcp::Untested });
             }
         };
         let udp = async {
@@ -155,8 +164,9 @@ async fn measure_one(endpoint: &Endpoint, local: SocketAddr, port: Port, target:
     let all = async { tokio::join!(udp_and_tcp, sizes::measure(local.ip(), addr), handshake) };
     // A machine on which no node runs says so at once.
     let is_stopped = async {
-        if !(sizes::is_refused(local.ip(), addr).await && (!is_hub || tcp::is_refused(addr).await))
-        {
+        let is_closed = sizes::is_refused(local.ip(), addr).await
+            && (hub.is_none() || tcp::is_refused(addr).await);
+        if !is_closed {
             pending::<()>().await;
         }
     };
@@ -165,6 +175,7 @@ async fn measure_one(endpoint: &Endpoint, local: SocketAddr, port: Port, target:
         () = is_stopped => ((Udp::Silent, Tcp::Untested), Sizes::default(), None),
     };
     let port = (port == Port::OfNode).then_some(local.port());
+    let target = Target { is_hub: is_hub || tcp != Tcp::Untested, ..target };
     Line { target, port, udp, sizes, handshake, tcp }
 }
 

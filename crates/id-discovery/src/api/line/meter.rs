@@ -110,6 +110,7 @@ fn of_hub(hub: &Known) -> Option<Target> {
         name: candidate.name.clone(),
         addr: trusted.or(global)?,
         is_hub: trusted.is_some() || candidate.is_operator,
+        may_be_hub: false,
     })
 }
 

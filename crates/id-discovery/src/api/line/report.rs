@@ -102,7 +102,7 @@ impl Report {
     /// Returns the observation and the remedy, if the fault is blocking.
     pub fn hint(&self) -> Option<String> {
         let advice = self.advice.as_ref().filter(|_| self.is_blocking)?;
-        Some(format!("{}: {advice}", self.seen))
+        Some(format!("{}. To fix it, {advice}", self.seen))
     }
 }
 
@@ -333,7 +333,11 @@ mod tests {
         let (name, addr) = (Some(format!("n{n}")), ([44, 1, 0, n], 4433).into());
         let rtt = largest.map(|_| Duration::from_millis(600));
         Line {
-            target: Target { id: id(n.into()), name, addr, is_hub: tcp != Tcp::Untested },
+            target: Target {
+                name,
+                is_hub: tcp != Tcp::Untested,
+                ..Target::peer(id(n.into()), addr)
+            },
             port: Some(5000),
             udp,
             sizes: Sizes { rtt, largest, ..Sizes::default() },

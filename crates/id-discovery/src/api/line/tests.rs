@@ -104,6 +104,10 @@ async fn ports() -> (UdpSocket, TcpListener) {
 }
 
 async fn report(limits: Limits, server: Server) -> Report {
+    report_of(limits, server, |hub| Target::all(&[hub], &[])).await
+}
+
+async fn report_of(limits: Limits, server: Server, targets: fn(Hub) -> Vec<Target>) -> Report {
     let knocks = Knocks::default();
     let arrivals = knocks.arrivals().clone();
     let filter = move |it: &Incoming| knocks.filter(it).unwrap_or(IncomingFilterOutcome::Accept);
@@ -114,7 +118,7 @@ async fn report(limits: Limits, server: Server) -> Report {
     let lines = tokio::select! {
         () = forward(socket, router.endpoint().bound_sockets()[0], limits) => unreachable!(),
         () = serve(listener, server, arrivals) => unreachable!(),
-        lines = measure(&member, Port::OfNode, Target::all(&[hub], &[])) => lines,
+        lines = measure(&member, Port::OfNode, targets(hub)) => lines,
     };
     Report::of(&lines).unwrap()
 }
@@ -138,6 +142,23 @@ async fn each_broken_line_has_its_cause() {
         assert_eq!((it.cause, it.max_packet), (cause, max_packet), "{limits:?} {server:?}: {it:?}");
     }))
     .await;
+}
+
+#[tokio::test]
+async fn peer_counts_as_a_hub_only_if_it_may_be_asked_and_responds() {
+    fn inviter(hub: Hub) -> Vec<Target> {
+        let mut target = Target::peer(hub.id, hub.addr);
+        target.try_as_hub();
+        vec![target]
+    }
+    let (hub, no_hub, unasked) = tokio::join!(
+        Box::pin(report_of((1500, 0), Server::Current, inviter)),
+        Box::pin(report_of((1500, 1500), Server::Silent, inviter)),
+        Box::pin(report_of((1500, 0), Server::Current, |it| vec![Target::peer(it.id, it.addr)])),
+    );
+    assert!(hub.seen.contains("and the hub") && !no_hub.seen.contains("hub"), "{hub:?} {no_hub:?}");
+    let causes = [hub, no_hub, unasked].map(|it| it.cause);
+    assert_eq!(causes, [Cause::UdpIn, Cause::None, Cause::Unknown]);
 }
 
 #[tokio::test]

@@ -202,7 +202,7 @@ impl Join {
                 false => enrolment::join(endpoint, dir, invitation, name, search).await,
             };
             if let Err(error @ EnrolError::Unreachable(_)) = &sponsor
-                && let Some(cause) = broken_line(endpoint, &search.peers).await
+                && let Some(cause) = self.broken_line(endpoint).await
             {
                 bail!("{error}. Most likely, {cause}");
             }
@@ -212,6 +212,18 @@ impl Join {
             port.filter(|_| port != dir.last_port()).map_or(Ok(()), |it| dir.save_port(it))?;
             Ok(sponsor)
         })?
+    }
+
+    /// Describes the fault of the line to the members, if it stops the UDP that a join needs.
+    async fn broken_line(&self, endpoint: &Endpoint) -> Option<String> {
+        let mut targets = line::Target::all(&[], &self.search.peers);
+        // An invitation does not say which member is a hub. Only the inviter is an operator for sure.
+        let inviter = self.invitation.peers.first().map(|it| it.id);
+        for target in targets.iter_mut().filter(|it| Some(it.id()) == inviter) {
+            target.try_as_hub();
+        }
+        let lines = line::measure(endpoint, Port::OfNode, targets).await;
+        Report::of(&lines).filter(|it| it.carries_quic == Some(false))?.hint()
     }
 
     fn endpoint_options(&self, dir: &DataDir) -> Result<EndpointOptions> {
@@ -256,12 +268,6 @@ pub(super) fn may_have_used(stored: &Stored, invitation: &RosterInvitation) -> b
         stored.me.is_some_and(|me| it.users.contains(&me))
             || (it.lease_secs.is_some() && stored.member().is_none())
     })
-}
-
-/// Describes the fault of the line to `peers`, if it stops the UDP that a join needs.
-async fn broken_line(endpoint: &Endpoint, peers: &[EndpointAddr]) -> Option<String> {
-    let lines = line::measure(endpoint, Port::OfNode, line::Target::all(&[], peers)).await;
-    Report::of(&lines).filter(|it| it.carries_quic == Some(false))?.hint()
 }
 
 fn with_advice(error: EnrolError) -> anyhow::Error {
