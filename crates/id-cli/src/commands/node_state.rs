@@ -75,6 +75,17 @@ pub(super) async fn with_dial_advice(
     }
 }
 
+/// Returns whether a peer that matches `is_target` has left, or is lost while this machine's node has
+/// other neighbours.
+pub(super) async fn is_known_down(is_target: impl Fn(&Row) -> bool, ctx: &CommandContext) -> bool {
+    let Some((client, node, status)) = local_status(ctx).await else { return false };
+    let is_connected = !status.neighbours.is_empty();
+    let is_down =
+        |it: &&Peer| it.state == PeerState::Left || it.state == PeerState::Lost && is_connected;
+    let absence = absence(client, node).await.unwrap_or_default();
+    absence.iter().filter(is_down).any(|it| is_target(&Row::of(it)))
+}
+
 /// Returns a warning if the network has hubs, and none relays for this machine's node.
 pub(super) async fn hub_warning(ctx: &CommandContext) -> Option<String> {
     let (.., status) = local_status(ctx).await?;

@@ -629,6 +629,7 @@ fn line(cause: Cause) -> Option<Report> {
         carries_quic: (cause != Cause::Unknown)
             .then_some(matches!(cause, Cause::None | Cause::Tcp)),
         is_blocking: is_broken,
+        has_relay: !matches!(cause, Cause::Tcp | Cause::Unknown),
         seen: cause.as_str().to_owned(),
         advice: is_broken.then(|| "advice".to_owned()),
     })
@@ -653,6 +654,16 @@ fn broken_line_is_a_warning_while_the_hub_carries_everything() {
         assert_eq!(verdict(&facts, Step::Udp), Verdict::Skipped);
         assert!(Diagnosis::of(&facts).cause.contains(&format!("but line: {}", cause.as_str())));
     }
+}
+
+#[test]
+fn dead_peer_is_not_blamed_on_a_line_that_the_hub_makes_up_for() {
+    let with = |cause| {
+        let peers = vec![peer(2), Peer { why: Why::Named, ..silent(3) }];
+        Facts { line: line(cause), peers, ..well() }
+    };
+    assert_blamed(&with(Cause::UdpOut), Step::Peers);
+    assert_blamed(&with(Cause::Tcp), Step::Line);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use id_render::{Row, sanitize};
 use super::{Call, failure, stdio};
 use crate::{
     cli::LocalArgs,
-    commands::node_state::with_dial_advice,
+    commands::node_state::{is_known_down, with_dial_advice},
     context::CommandContext,
     exit::{CliError, Exit},
     known::is_called,
@@ -70,7 +70,10 @@ impl Target<'_> {
                 let error = call.refused(Refusal::Unreachable);
                 let is_it = |it: &Row| is_called(&it.node_id, it.name.as_deref(), host);
                 let mut error = with_dial_advice(error, is_it, ctx).await;
-                if is_dial && let Some(cause) = broken_line(ctx).await {
+                if is_dial
+                    && !is_known_down(is_it, ctx).await
+                    && let Some(cause) = broken_line(ctx).await
+                {
                     let other = error.hint.map(|it| format!(". Otherwise, {it}"));
                     error.hint = Some(cause + &other.unwrap_or_default());
                 }
@@ -92,6 +95,9 @@ impl Target<'_> {
 /// Has the node measure its lines, and describes a fault that can keep it from its peers.
 async fn broken_line(ctx: &CommandContext) -> Option<String> {
     let socket = ctx.local().socket(Audience::Owner).await.ok()?;
-    let hint = Report::of(&line::request(&socket, &[]).await?)?.hint()?;
-    Some(sanitize::text(&hint).into_owned())
+    let report = Report::of(&line::request(&socket, &[]).await?)?;
+    if report.has_relay {
+        return None;
+    }
+    Some(sanitize::text(&report.hint()?).into_owned())
 }

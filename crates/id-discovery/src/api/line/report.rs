@@ -65,9 +65,10 @@ pub struct Report {
     pub max_packet: Option<u16>,
     /// Whether QUIC can use the line directly, if that is known.
     pub carries_quic: Option<bool>,
-    /// Whether the fault can keep this machine from its peers: it stops some traffic, and no line of
-    /// the same kind is known to work.
+    /// Whether the fault stops some traffic, and no line of the same kind is known to carry all.
     pub is_blocking: bool,
+    /// Whether TCP passes to a hub, through which a member works without UDP.
+    pub has_relay: bool,
     /// The observation, as a clause.
     pub seen: String,
     /// The remedy for a fault.
@@ -89,6 +90,7 @@ impl Report {
             max_packet: line.max_packet(),
             carries_quic: (cause != Cause::Unknown).then(|| line.carries_quic()),
             is_blocking: advice.is_some() && !has_alternative,
+            has_relay: lines.iter().any(|it| it.tcp == Tcp::Passes),
             seen: format!(
                 "the line between this machine and {} {}{}",
                 line.target,
@@ -376,6 +378,7 @@ mod tests {
             let it = report(&[line(1, udp, tcp, largest)]);
             assert_eq!((it.cause.as_str(), it.is_blocking), (cause, is_blocking), "{it:?}");
             assert!(it.seen.contains(text) && it.hint().is_some() == is_blocking, "{it:?}");
+            assert_eq!(it.has_relay, tcp == Passes);
         }
     }
 
