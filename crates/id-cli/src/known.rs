@@ -140,9 +140,11 @@ fn dialled(peer: &Row) -> Option<EndpointAddr> {
     (!addr.is_empty()).then_some(addr)
 }
 
+/// Returns a peer's own addresses. Hubs are dropped, because those of an argument are trusted.
 fn announced(peer: &Row) -> Option<EndpointAddr> {
     let addrs = peer.addrs.iter().flatten().filter_map(|addr| transport(addr));
-    Some(EndpointAddr::from_parts(peer.node_id.parse().ok()?, addrs))
+    let addr = EndpointAddr::from_parts(peer.node_id.parse().ok()?, addrs);
+    Some(id_client::id_proto::hub::without_hubs(addr))
 }
 
 fn transport(addr: &str) -> Option<TransportAddr> {
