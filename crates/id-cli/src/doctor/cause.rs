@@ -40,10 +40,13 @@ pub(super) fn sentence(findings: &[Finding], facts: &Facts) -> String {
     }
     let (n_peers, config) = (facts.n_peers(), &facts.config);
     // A broken line, a dead hub or a lost member matters more than a standing's advice.
-    let line = facts.line.as_ref().is_some_and(|it| it.is_blocking).then_some(Step::Line);
+    let line = facts.line.as_ref().filter(|it| it.is_blocking);
     let outage = line
+        .is_some_and(|it| !it.has_relay)
+        .then_some(Step::Line)
         .or(facts.dead_hubs().map(|_| Step::Relay))
-        .or(facts.lost_members().map(|_| Step::Peers));
+        .or(facts.lost_members().map(|_| Step::Peers))
+        .or(line.map(|_| Step::Line));
     let outage =
         findings.iter().find(|it| Some(it.step) == outage && it.verdict == Verdict::Warning);
     if let Some(advice) = facts.reach_advice().filter(|_| n_peers == 0) {

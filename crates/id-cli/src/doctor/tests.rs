@@ -664,6 +664,8 @@ fn dead_peer_is_not_blamed_on_a_line_that_the_hub_makes_up_for() {
     };
     assert_blamed(&with(Cause::UdpOut), Step::Peers);
     assert_blamed(&with(Cause::Tcp), Step::Line);
+    let lost = Facts { line: line(Cause::UdpOut), lost: vec!["n3".to_owned()], ..well() };
+    assert!(Diagnosis::of(&lost).cause.ends_with("n3 is lost."));
 }
 
 #[test]
