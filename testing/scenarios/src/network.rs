@@ -5,6 +5,7 @@
 
 mod clock;
 mod interfaces;
+mod lines;
 mod quality;
 mod renumbering;
 mod sites;
@@ -22,6 +23,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use id_harness::project::{capture, line, pass};
 
+pub(crate) use self::lines::Fault;
 pub use self::quality::no_tap;
 pub(crate) use self::quality::{Impairment, Means};
 pub(crate) use self::sites::{DOCKER_SUBNET, NODE_PORT, Nat, Router, Site};

@@ -1,6 +1,7 @@
 //! The world of one scenario: its network, and the programs that run in it.
 
 mod browser;
+mod cells;
 mod changes;
 mod commands;
 mod dht;
@@ -41,7 +42,7 @@ use super::network::{NODE_PORT, Network, Side};
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
 /// The programs of a lab.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Tools {
     node: PathBuf,
     cli: PathBuf,
@@ -114,8 +115,11 @@ impl Tools {
 impl World {
     /// Builds the network; nothing runs yet.
     pub(crate) fn new(tools: Tools, scratch: &Path, n_hosts: usize) -> Result<Self> {
-        let network = Network::build(&scratch.join("hosts"), n_hosts)?;
-        let files = scratch.join("files");
+        Self::in_dirs(tools, &scratch.join("hosts"), scratch.join("files"), n_hosts)
+    }
+
+    fn in_dirs(tools: Tools, hosts: &Path, files: PathBuf, n_hosts: usize) -> Result<Self> {
+        let network = Network::build(hosts, n_hosts)?;
         fs::create_dir_all(&files)?;
         let watchdog = Watchdog::start(&files)?;
         let (nodes, helpers) = (BTreeMap::new(), BTreeMap::new());

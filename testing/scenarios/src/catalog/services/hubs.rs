@@ -2,6 +2,7 @@
 
 pub(crate) mod costs;
 pub(crate) mod histories;
+pub(crate) mod lines;
 pub(crate) mod programs;
 
 use std::{
