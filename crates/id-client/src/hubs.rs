@@ -117,7 +117,8 @@ impl Hubs {
         });
         let tagged: Vec<_> = listed.try_collect().await.unwrap_or_default();
         let dials = tagged.into_iter().take(MAX_HUBS).map(async |addr| {
-            let session = client.connect(policy.select(addr)).await.ok()?;
+            let session =
+                client.connect(crate::default_route::select(policy.select(addr))).await.ok()?;
             let hub =
                 Hub { id: session.remote_id(), addr: session.paths().iter().find_map(socket_of)? };
             self.set(&network, [hub].into_iter().chain(self.own()));

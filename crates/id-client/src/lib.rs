@@ -50,6 +50,8 @@ mod baseline;
 mod client;
 mod clock;
 mod crawl;
+#[doc(hidden)]
+pub mod default_route;
 mod endpoints;
 mod entry;
 pub mod frame;

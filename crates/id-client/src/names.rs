@@ -15,7 +15,7 @@ use id_proto::{
     limits::MAX_ADDRS,
 };
 
-use crate::AddressPolicy;
+use crate::{AddressPolicy, default_route};
 
 /// Minimum length of an id prefix. Origin: git has the same minimum for abbreviated hashes.
 const MIN_DIGITS: usize = 4;
@@ -163,6 +163,7 @@ impl Directory {
                 continue;
             };
             sockets.push(*path);
+            default_route::note_sender(path.ip());
             // A ticket holds at most `MAX_ADDRS` addresses, so drop the last. Relays sort first,
             // and are kept.
             if addr.addrs.len() >= MAX_ADDRS && addr.ip_addrs().all(|it| it != path) {
@@ -242,17 +243,23 @@ impl Directory {
         let found = live().filter(|(_, node)| node.sockets.iter().any(|it| it.ip() == ip));
         match &found.collect::<Vec<_>>()[..] {
             [] => Ok(None),
-            [(_, node)] => Ok(Some(self.to_peer(node))),
+            [(_, node)] => {
+                default_route::note_configured(
+                    &EndpointAddr::new(node.addr.id).with_ip_addr(default),
+                );
+                Ok(Some(self.to_peer(node)))
+            }
             several => Err(ambiguous(&ip.to_string(), several)),
         }
     }
 
     /// Only a ticket can carry relays and the network.
     fn to_peer(&self, node: &Node) -> PeerRef {
-        if node.addr.is_empty() {
-            return PeerRef::Addr(node.addr.clone());
+        let addr = default_route::select(node.addr.clone());
+        if addr.is_empty() {
+            return PeerRef::Addr(addr);
         }
-        let (network_tag, peers) = (self.network_tag, vec![node.addr.clone()]);
+        let (network_tag, peers) = (self.network_tag, vec![addr]);
         PeerRef::Ticket(Ticket { network_tag, peers, invitation: None })
     }
 }

@@ -8,7 +8,7 @@ use id_proto::{
 };
 
 use super::{MAX_ENTRIES, response::Pages, session::Session};
-use crate::{AskError, PathKind, Route};
+use crate::{AddressPolicy, AskError, PathKind, Route, default_route};
 
 impl Session {
     /// Requests the addresses at which the remote node has reached its peers. They are unverified.
@@ -23,6 +23,16 @@ impl Session {
             let request = MetaRequest::Paths(PathsRequest { proof: Some(session.proof) });
             let paths = session.request_items(request, PeerPath::decode).await?;
             Ok(paths.into_iter().map(|it| (it.peer, it.addr)).collect())
+        }
+    }
+
+    /// Lets this process dial the private addresses at which this machine's node has reached its
+    /// peers, even by a public default route.
+    #[doc(hidden)]
+    pub async fn note_paths(&self) {
+        if default_route::sources().any(AddressPolicy::is_global) {
+            let paths = self.peer_paths().await.unwrap_or_default();
+            paths.values().for_each(|path| default_route::note_sender(path.ip()));
         }
     }
 

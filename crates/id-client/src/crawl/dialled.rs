@@ -22,7 +22,8 @@ pub struct Dialled {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DialOutcome {
-    /// The address was not dialled, because [`crate::AddressPolicy`] forbids it.
+    /// The address was not dialled, because [`crate::AddressPolicy`] forbids it, or because it is
+    /// private and only a public default route leads there.
     Forbidden,
     /// The connection attempt that included this address failed.
     Failed(FailKind),

@@ -177,15 +177,14 @@ impl Visit {
         }
     }
 
-    /// Returns the addresses to dial, or `None` if the policy forbids all announced ones. The
+    /// Returns the addresses that [`Self::dial`] has allowed, or `None` if it has forbidden all. The
     /// result is empty if none were announced, or if a hub is the only way; the transport then looks the
     /// peer up.
     pub(super) fn endpoint_addr(&self, policy: &AddressPolicy) -> Option<EndpointAddr> {
-        let announced = self.report.announcement.iter().flat_map(|it| &it.addrs);
-        let n_announced = announced.clone().count();
-        let allowed = announced.filter(|addr| policy.allows(addr));
-        let addr = EndpointAddr::from_parts(*self.id(), allowed.chain(&self.seed_addrs).cloned());
-        (n_announced == 0 || !addr.is_empty() || policy.has_hub()).then_some(addr)
+        let dialled = &self.report.dialled;
+        let allowed = dialled.iter().filter(|it| it.outcome != DialOutcome::Forbidden);
+        let addr = EndpointAddr::from_parts(*self.id(), allowed.map(|it| it.addr.clone()));
+        (dialled.is_empty() || !addr.is_empty() || policy.has_hub()).then_some(addr)
     }
 
     /// Returns whether `entry` is identical to or older than the held announcement, and so needs no

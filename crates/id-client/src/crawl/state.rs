@@ -74,6 +74,8 @@ pub(crate) struct CrawlState {
     has_overflowed: bool,
     stopped_by: Option<StopReason>,
     address_policy: AddressPolicy,
+    /// A further filter for announced addresses, which is asked once for each dial.
+    pub(super) is_routed: fn(&TransportAddr) -> bool,
     /// Further addresses of peers, which the caller vouches for.
     pub(super) paths: BTreeMap<PublicKey, SocketAddr>,
     /// Failure events of peers that `poll` skipped.
@@ -129,6 +131,7 @@ impl CrawlState {
             has_overflowed: false,
             stopped_by: None,
             address_policy: AddressPolicy::anything(),
+            is_routed: |_| true,
             paths: BTreeMap::new(),
             undialled: Vec::new(),
             named: BTreeMap::new(),
@@ -172,7 +175,7 @@ impl CrawlState {
             let peer = self.peers.get_mut(&id).expect("the peer is known");
             peer.report.attempts += 1;
             peer.seed_addrs.extend(self.paths.get(&id).copied().map(TransportAddr::Ip));
-            peer.dial(|addr| self.address_policy.allows(addr));
+            peer.dial(|addr| self.address_policy.allows(addr) && (self.is_routed)(addr));
             self.n_in_flight += 1;
             match peer.endpoint_addr(&self.address_policy) {
                 Some(addr) => {

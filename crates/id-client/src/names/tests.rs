@@ -59,6 +59,8 @@ fn purpose_chooses_between_a_live_and_a_gone_node() {
 
 #[test]
 fn local_network_addresses_are_kept() {
+    // The result must not depend on this machine's routes.
+    crate::default_route::lift();
     let announced =
         |seed, ip: [u8; 4]| peer(seed, Some("db"), vec![TransportAddr::Ip((ip, 4433).into())]);
     let (own, near, far) =

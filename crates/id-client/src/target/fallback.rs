@@ -7,7 +7,8 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use id_proto::{Network, SignedAnnouncement, hub, iroh_base::EndpointAddr};
 
 use crate::{
-    AddressPolicy, AskError, Client, FailKind, Hubs, Verdict, clock::sleep, start_node::StartNode,
+    AddressPolicy, AskError, Client, FailKind, Hubs, Verdict, clock::sleep, default_route,
+    start_node::StartNode,
 };
 
 /// Delay of the second dial. Origin: it covers a handshake through a relay, so that the first node
@@ -140,5 +141,6 @@ pub(super) fn select_fallbacks<'a>(
     let mut peers: Vec<_> = peers.into_iter().collect();
     peers.sort_by_cached_key(|it| it.tag(hub::TAG).is_none());
     // Take one more than the limit, because one of them may be the target's own node.
-    peers.iter().take(MAX_FALLBACKS + 1).map(|it| policy.select(it.endpoint_addr())).collect()
+    let addrs = peers.iter().take(MAX_FALLBACKS + 1).map(|it| policy.select(it.endpoint_addr()));
+    addrs.map(default_route::select).collect()
 }

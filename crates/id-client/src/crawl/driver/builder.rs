@@ -144,14 +144,16 @@ impl Crawler {
         // A remote node could use its paths to direct the crawl at any address on the local network.
         if first.is_local {
             self.paths = session.peer_paths().await.unwrap_or_default();
+            self.paths.values().for_each(|path| crate::default_route::note_sender(path.ip()));
         }
         self.paths.clone()
     }
 
     /// Sets the filter for announced addresses.
     ///
-    /// The default is [`AddressPolicy::of_crawl`], or no filter with a custom transport. The
-    /// addresses given with seeds are always dialled.
+    /// The default is [`AddressPolicy::of_crawl`], or no filter with a custom transport. By
+    /// default, a machine with a public address also dials no private address by its default route.
+    /// The addresses given with seeds are always dialled.
     pub fn address_policy(self, policy: AddressPolicy) -> Self {
         Self { address_policy: Some(policy), ..self }
     }
@@ -181,6 +183,7 @@ impl Crawler {
     /// Starts the crawl's timeout. The crawl makes progress only while [`Crawl::next`] is awaited.
     pub fn start(mut self) -> Crawl {
         let policy = self.address_policy.take();
+        let checks_routes = policy.is_none() && self.dialler.endpoint().is_some();
         let policy = policy.unwrap_or_else(|| self.dialler.policy(&self.network, &self.seeds));
         let transport = self.dialler.into_transport(&self.network, &self.limits);
         let waited = self.call.as_ref().map_or(Duration::ZERO, |it| it.since.elapsed());
@@ -197,6 +200,9 @@ impl Crawler {
         let state = state.network_tags(self.network.tags());
         let mut state = state.address_policy(policy).keep_answers(self.max_named);
         state.paths = self.paths;
+        if checks_routes {
+            state.is_routed = crate::default_route::allows_transport;
+        }
         Crawl {
             transport,
             events: state.stopped_by().map(CrawlEvent::LimitHit).into_iter().collect(),
