@@ -90,8 +90,12 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
             Err(fault) => Some(HubState::Faulty(addr, fault)),
         }
     };
-    let announced =
-        hub.candidate.addrs.iter().chain(&hub.named).filter(|_| !is_own).map(|addr| (*addr, false));
+    let routed = hub
+        .candidate
+        .addrs
+        .iter()
+        .filter(|it| Some(**it) == proven || id_client::default_route::allows(**it));
+    let announced = routed.chain(&hub.named).filter(|_| !is_own).map(|addr| (*addr, false));
     // A new proof at the proven address serves only to explain a failed HTTP request, so skip it
     // for a hub that has long been silent.
     let announced = announced.filter(|(addr, _)| Some(*addr) != proven || !hub.is_off());
