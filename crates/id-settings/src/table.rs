@@ -307,6 +307,11 @@ table! {
     "advertise" => advertise: Repeatable, value("HOST[:PORT],…"), under(CONNECTIONS), common(),
         sets(|it, config| config.advertise.clone_from(&it.advertise));
 
+    /// Dial private addresses by the default route even if this machine's address is public
+    /// For a campus or a company that routes them. Hosting providers take such packets for a scan.
+    "dial-private" => dial_private: Switch = false, under(CONNECTIONS), diagnosed(),
+        sets(|it, config| config.dial_private = it.layers.options.dial_private());
+
     /// Block these node ids: refuse their connections and announcements, don't dial or list them
     "deny" => deny: List, value("NODE,…"), under(ACCESS), reloads(), diagnosed();
 

@@ -29,7 +29,7 @@ pub use crate::bootstrap::dht::oneshot::IdLookup;
 pub use crate::bootstrap::mdns::lookup::LanLookup;
 #[doc(hidden)]
 pub use crate::bootstrap::relay_clock::{note_proxy, seconds_ahead};
-pub use crate::net::interfaces::way_out;
+pub use id_client::default_route::way_out;
 
 /// The result of a DHT check.
 #[derive(Debug, Clone)]

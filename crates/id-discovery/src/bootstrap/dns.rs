@@ -239,6 +239,7 @@ impl Driver {
         let interfaces = Interfaces::when_needed();
         for peer in addressed {
             let peer = most_useful(peer, &interfaces);
+            id_client::default_route::note_configured(&peer);
             self.open_policy(&peer);
             self.resolver.submit(Source::Dns, peer);
         }

@@ -11,10 +11,10 @@ use std::{
 };
 
 use futures::{
-    StreamExt,
+    StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
-use id_client::Route;
+use id_client::{Route, default_route};
 use id_core::membership::{ById, Entry};
 use id_proto::{
     iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
@@ -160,8 +160,20 @@ impl AddressLookup for Lookups {
         }
         let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let found: Vec<_> = all.lookups.values().filter_map(|it| it.resolve(peer)).collect();
-        (!found.is_empty()).then(|| stream::select_all(found).boxed())
+        (!found.is_empty()).then(|| stream::select_all(found).map_ok(routed).boxed())
     }
+}
+
+/// Removes the addresses that must not be dialled by the default route. The books keep them, because
+/// routes change, and because most of their peers are never dialled.
+fn routed(item: Item) -> Item {
+    let addr = item.to_endpoint_addr();
+    let n_addrs = addr.addrs.len();
+    let addr = default_route::select(addr);
+    if addr.addrs.len() == n_addrs {
+        return item;
+    }
+    Item::new(addr.into(), item.provenance(), item.last_updated())
 }
 
 impl Drop for LookupGuard {
@@ -283,6 +295,7 @@ impl Routes {
 
     /// Records the IP address from which a peer responded to a dial.
     pub(crate) fn answered_from(&self, peer: PublicKey, ip: IpAddr) {
+        default_route::note_sender(ip);
         let mut known = self.lock();
         if known.places.len() >= MAX_DIALLED {
             known.places.pop_first();

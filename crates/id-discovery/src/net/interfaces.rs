@@ -5,22 +5,16 @@
 
 use std::{
     fs,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    net::IpAddr,
     path::Path,
     sync::LazyLock,
     time::{Duration, SystemTime},
 };
 
+use id_client::default_route;
 use if_addrs::get_if_addrs;
 use iroh::dns::DnsResolver;
 use tokio::time::{Interval, MissedTickBehavior, interval};
-
-/// One address per family that matches only the default route. Nothing is sent to them. Origin: the
-/// documentation ranges of RFC 5737 and RFC 3849.
-const OUTSIDE: [SocketAddr; 2] = [
-    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9),
-    SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 9),
-];
 
 /// The likelihood that peers can reach an address, highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,7 +65,7 @@ impl Interfaces {
     }
 
     fn read(is_wanted: fn(&if_addrs::Interface) -> bool) -> Self {
-        let sources: Vec<IpAddr> = OUTSIDE.into_iter().filter_map(way_out).collect();
+        let sources: Vec<IpAddr> = default_route::sources().collect();
         let mut all: Vec<Interface> = Vec::new();
         let addrs = get_if_addrs().unwrap_or_default();
         for addr in addrs.into_iter().filter(is_wanted) {
@@ -129,18 +123,6 @@ pub(crate) fn interface_index(name: &str) -> Option<u32> {
 /// machine.
 fn is_bridge(name: &str) -> bool {
     Path::new("/sys/class/net").join(name).join("bridge").exists()
-}
-
-/// Returns the source address of packets to `target`, without sending any.
-pub fn way_out(target: SocketAddr) -> Option<IpAddr> {
-    let unspecified: IpAddr = match target {
-        SocketAddr::V4(_) => std::net::Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => std::net::Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = UdpSocket::bind((unspecified, 0)).ok()?;
-    socket.connect(target).ok()?;
-    let ip = socket.local_addr().ok()?.ip();
-    Some(ip).filter(|ip| !ip.is_loopback() && !ip.is_unspecified())
 }
 
 /// The files that the resolver reads.

@@ -59,6 +59,9 @@ pub struct NodeConfig {
     pub uses_system_dns: bool,
     /// The policy for which addresses to announce.
     pub announce_addrs: AnnounceAddrs,
+    /// Whether to dial announced private addresses by the default route even if its source address
+    /// is public. Hosting providers take that for a scan. Once set, it applies to the whole process.
+    pub dial_private: bool,
     /// External addresses of this node. See [`Builder::advertise`](crate::Builder::advertise).
     pub advertise: Vec<HostPort>,
     /// The relays that the endpoint was configured with, which iroh does not expose.
@@ -97,6 +100,7 @@ impl NodeConfig {
             bootstrap_dns: Vec::new(),
             uses_system_dns: false,
             announce_addrs: AnnounceAddrs::default(),
+            dial_private: false,
             advertise: Vec::new(),
             relays: Vec::new(),
             failure_timeout: DEFAULT_FAILURE_TIMEOUT,

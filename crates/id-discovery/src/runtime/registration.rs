@@ -281,7 +281,7 @@ impl Handlers {
     pub(crate) fn incoming_filter(&self) -> IncomingFilter {
         let (me, limits) = (self.me, self.service.as_ref().map(|it| it.handler.incoming_filter()));
         let (knocks, networks) = (self.knocks.clone(), self.networks.clone());
-        Arc::new(move |incoming| match (knocks.filter(incoming), &limits) {
+        let filter = move |incoming: &Incoming| match (knocks.filter(incoming), &limits) {
             (Some(outcome), _) => outcome,
             _ if id_client::internals::is_misdialled(incoming, &me) => {
                 IncomingFilterOutcome::Ignore
@@ -291,6 +291,12 @@ impl Handlers {
             }
             (_, Some(limits)) => limits(incoming),
             (_, None) => IncomingFilterOutcome::Accept,
+        };
+        Arc::new(move |incoming| {
+            if let IncomingAddr::Ip(from) = incoming.remote_addr() {
+                id_client::default_route::note_sender(from.ip());
+            }
+            filter(incoming)
         })
     }
 

@@ -202,6 +202,7 @@ impl Swarm {
         let mut addr = self.peer_addrs.get(peer, &policy);
         // The endpoint would look these up, but they also decide whether the dial needs a hub.
         addr.addrs.extend(self.context.address_book.get(&peer).into_iter().flatten());
+        let addr = id_client::default_route::select(addr);
         let admission = self.admission(peer);
         self.dials.spawn(tracked(async move {
             let connected = match kind {

@@ -45,6 +45,7 @@ impl Actor {
     /// up.
     pub(super) fn set_bootstrap(&mut self, peers: &[EndpointAddr]) {
         self.configured = by_id(peers);
+        peers.iter().for_each(id_client::default_route::note_configured);
         let policy = address_policy(&self.context.network, peers);
         self.context.policy.send_replace(policy.open(&self.own_relays()));
         self.open_policy(&self.context.endpoint.addr());

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use id_client::default_route;
 use id_core::overlay::{Input, Output};
 use id_proto::{NetworkTag, SignedAnnouncement, UnverifiedAnnouncement};
 use tokio::time::timeout;
@@ -32,7 +33,7 @@ impl Actor {
     pub(super) fn on_import(&mut self, import: Imported) {
         let unproven = import.request.items().filter_map(|it| self.unproven(it.ok()?));
         let addrs = unproven.map(|(context, it)| (context.clone(), self.members().dialable(&it)));
-        let addrs: Vec<_> = addrs.collect();
+        let addrs: Vec<_> = addrs.map(|(it, addr)| (it, default_route::select(addr))).collect();
         if addrs.is_empty() {
             return self.finish_import(import);
         }

@@ -6,7 +6,9 @@ mod tests;
 use std::{net::SocketAddr, pin::pin, time::Duration};
 
 use futures::{StreamExt, future::join};
-use id_client::{AskError, Client, FailKind, Route, Session, Whoami, internals::with_head_start};
+use id_client::{
+    AskError, Client, FailKind, Route, Session, Whoami, default_route, internals::with_head_start,
+};
 use id_core::{
     membership::{BeaconResult, SyncEnd, TagRequest},
     overlay::Input,
@@ -70,7 +72,7 @@ pub(super) async fn probe(
     addr: EndpointAddr,
     can_wait: bool,
 ) -> Outcome {
-    let mut outcome = Outcome::Reported;
+    let (addr, mut outcome) = (default_route::select(addr), Outcome::Reported);
     for (client, context) in secrets {
         outcome = probe_with(client, context, addr.clone(), can_wait).await;
         if !matches!(outcome, Outcome::Probed { answer: Err(FailKind::NotMember), .. }) {
@@ -198,7 +200,7 @@ pub(super) async fn send_beacon(
 ) -> Outcome {
     let (peer, client) = (addr.id, client.with_timeout(BEACON_TIMEOUT));
     let response = async {
-        let session = client.connect(addr).await?;
+        let session = client.connect(default_route::select(addr)).await?;
         // A lost beacon only delays the other node's report.
         join(session.beacon(&beacon), session.explain(beacon.node_id)).await.1
     };

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use id_client::AddressPolicy;
+use id_client::{AddressPolicy, default_route};
 use id_core::{
     Counts, Role,
     keyring::Restrictions,
@@ -108,6 +108,7 @@ impl Instance {
         membership.remember(remembered.clone(), clock.now());
         let (known, ips) = known_peers(&config, &options, clock.now().unix);
         membership.begin_with_known(known, config.network.is_private(), clock.now());
+        set_up_exemptions(&config, &ips);
         membership.note_ips(ips);
 
         let (view_sender, view) = watch::channel(Arc::new(membership.view()));
@@ -270,6 +271,16 @@ impl Instance {
             tasks: tasks.collect(),
         })
     }
+}
+
+/// Names the private addresses that may be dialled by a public default route from the start. `ips`
+/// are those from which peers have responded in the last run.
+fn set_up_exemptions(config: &NodeConfig, ips: &PeerIps) {
+    if config.dial_private {
+        default_route::lift();
+    }
+    config.bootstrap.iter().for_each(default_route::note_configured);
+    ips.values().copied().for_each(default_route::note_sender);
 }
 
 /// Stops the node when a critical task fails. Otherwise the node would keep serving a table that is

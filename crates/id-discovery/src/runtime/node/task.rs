@@ -2,6 +2,7 @@
 
 use std::{panic::resume_unwind, sync::Arc, time::Duration};
 
+use id_client::default_route;
 use id_core::{
     Follow, KeyringHint, Role,
     gossip::Notice,
@@ -168,7 +169,8 @@ impl TrustTask {
             }
             Output::Follow(follow, source) => {
                 if let Some(source) = source.filter(|it| !it.is_empty()) {
-                    host.addresses.found.note(host.policy(&follow.wanted[0]).select(source));
+                    let source = host.policy(&follow.wanted[0]).select(source);
+                    host.addresses.found.note(default_route::select(source));
                 }
                 self.follow(follow).await;
             }
@@ -200,6 +202,7 @@ impl TrustTask {
             let policy = host.policy(&self.trust.secrets().wanted().used);
             peer.addrs.extend(policy.select(entry.announcement.endpoint_addr()).addrs);
         }
+        *peer = default_route::select(peer.clone());
         self.requests.spawn(tracked(sync::perform(host.endpoint.clone(), exchange)));
     }
 

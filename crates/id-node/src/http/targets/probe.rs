@@ -211,6 +211,8 @@ mod tests {
 
     #[test]
     fn loopback_and_link_local_are_not_probed() {
+        // The result must not depend on this machine's routes.
+        id_client::default_route::lift();
         let own = EndpointAddr::new(id(1)).with_ip_addr("169.254.0.1:1".parse().unwrap());
         let policy = AddressPolicy::new(&Network::derive("office", "blue").unwrap()).open(&own);
         let addrs = ["10.0.0.1:80", "127.0.0.1:80", "169.254.0.2:80", "[::ffff:169.254.0.2]:80"];

@@ -77,6 +77,7 @@ impl Search {
         endpoint: &Endpoint,
         request: impl Fn(EndpointAddr) -> F,
     ) -> Result<T, EnrolError> {
+        self.peers.iter().for_each(id_client::default_route::note_configured);
         let (sources, request) = (&self.sources(), &request);
         let attempt = |n: usize, delay| async move {
             sleep(delay).await;
