@@ -100,6 +100,9 @@ pub(crate) async fn run(args: DoctorArgs, local: &LocalNode) -> Result<Exit> {
     let token =
         settings.data_dir.as_deref().filter(has_same_relays).and_then(endpoint::saved_token);
     settings.relay = settings.relay.with_token(token.as_deref());
+    if settings.node_config().dial_private {
+        id_client::default_route::lift();
+    }
     let doctor = DoctorRun::new(settings, &args.nodes).await?;
     let is_trial = has_settings(&args) || !args.nodes.is_empty();
     let facts = doctor.examine(local, is_trial, is_enrolled).await;

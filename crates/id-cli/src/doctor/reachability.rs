@@ -108,7 +108,12 @@ impl Reason {
 
     fn advice(self) -> &'static str {
         match self {
-            Self::Unannounced | Self::SharedAddresses | Self::OtherNode | Self::InnerAddresses => {
+            Self::InnerAddresses => {
+                "start such a peer with --advertise HOST:PORT, naming the published or forwarded \
+                 port that leads to it, or give all nodes a --relay; if this machine's address is \
+                 public and its router reaches that network, use --dial-private here"
+            }
+            Self::Unannounced | Self::SharedAddresses | Self::OtherNode => {
                 "start such a peer with --advertise HOST:PORT, naming the published or forwarded \
                  port that leads to it, or give all nodes a --relay"
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::{TryStreamExt, future::join_all};
 use id_client::{
-    AddressPolicy, Client, FailKind,
+    AddressPolicy, Client, FailKind, default_route,
     id_proto::{PeerState, SignedAnnouncement, iroh_base::EndpointAddr},
 };
 use id_discovery::{
@@ -63,7 +63,7 @@ pub(super) async fn dial(
 }
 
 async fn outcome(client: &Client, policy: &AddressPolicy, announced: EndpointAddr) -> Dial {
-    let allowed = policy.select(announced.clone());
+    let allowed = default_route::select(policy.select(announced.clone()));
     if allowed.is_empty() && !announced.is_empty() && !policy.has_hub() {
         return Dial::Failed(FailKind::ForbiddenAddress);
     }
@@ -82,6 +82,7 @@ async fn live(
 ) -> Option<(Vec<SignedAnnouncement>, Vec<String>)> {
     let session = run.client.connect(node.clone()).await.ok()?;
     let absent = session.states().await.ok()?;
+    session.note_paths().await;
     let roster = run.settings.data_dir.as_deref().and_then(|dir| data_dir::roster(dir, unix_now()));
     let is_missing = |peer: &&SignedAnnouncement| {
         let name = peer.name.as_deref();

@@ -108,7 +108,10 @@ pub(super) async fn found(
     if some.is_empty() {
         return Vec::new();
     }
-    let asked = join_all(some.into_iter().map(|peer| ask(doctor, peer, Why::Found)));
+    let asked = join_all(
+        some.into_iter()
+            .map(|peer| ask(doctor, id_client::default_route::select(peer), Why::Found)),
+    );
     within("found peers", asked).await.unwrap_or_default()
 }
 
@@ -120,6 +123,9 @@ pub(super) async fn known_to_node(doctor: &DoctorRun) -> Vec<EndpointAddr> {
     let Ok(Some(runtime)) = RuntimeFile::read(dir) else {
         return Vec::new();
     };
+    if let Ok(session) = doctor.client.connect(runtime.endpoint_addr()).await {
+        session.note_paths().await;
+    }
     let entries = doctor.client.list_peers(runtime.endpoint_addr());
     let peers = entries.map_ok(|entry| entry.announcement.endpoint_addr());
     let dialable = peers.filter_map(async |peer| peer.ok().filter(|peer| !peer.is_empty()));
