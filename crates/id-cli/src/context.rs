@@ -90,7 +90,21 @@ impl CommandContext {
     pub(crate) fn find_local(&self, data_dir: Option<&Path>) -> Result<LocalNode> {
         let found = LocalNode::find(data_dir);
         *lock(&self.local) = found.as_ref().cloned().unwrap_or_default();
+        if self.dials_private() {
+            id_client::default_route::lift();
+        }
         found
+    }
+
+    /// Returns the setting `dial-private`, from its variable or from this machine's node.
+    fn dials_private(&self) -> bool {
+        match variable("ID_NODE_DIAL_PRIVATE") {
+            Some(value) => value == "true",
+            None => {
+                let node = self.local().data_dir().and_then(id_settings::running);
+                node.is_some_and(|it| it.dial_private == Some(true))
+            }
+        }
     }
 
     /// Repeats the search for this machine's node.

@@ -39,7 +39,13 @@ impl Known {
             let is_undialled = peer.status == PeerStatus::Answered && peer.dialled.is_empty();
             local.filter(|it| is_undialled && it.id.to_string() == peer.node_id)
         };
-        let dialled = |peer: &Row| listed_by(peer).cloned().or_else(|| dialled(peer));
+        let dialled = |peer: &Row| {
+            // The crawl has judged these addresses.
+            listed_by(peer)
+                .cloned()
+                .or_else(|| dialled(peer))
+                .inspect(id_client::default_route::note_configured)
+        };
         // Peers that weren't dialled may be in the local networks of the start nodes.
         let seeds = found.peers.iter().filter(|it| it.depth == Some(0));
         let seeds = seeds.filter_map(|peer| {

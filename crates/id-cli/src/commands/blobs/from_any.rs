@@ -69,6 +69,12 @@ pub(super) async fn locate(
     let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint.clone()).with_network(ask.network.clone());
     let client = &client.with_timeout(ask.timeout);
+    if let Some(node) =
+        ctx.local().addr().filter(|it| ask.nodes.iter().any(|node| node.id == it.id))
+        && let Ok(session) = client.connect(node).await
+    {
+        session.note_paths().await;
+    }
     let (candidates, verdict) = candidates(&endpoint, client, ask).await;
     let responses = stream::iter(&candidates).map(async |peer| {
         (peer, first_found(keys, |key| client.get_name(peer.addr.clone(), key)).await)
@@ -183,7 +189,9 @@ async fn candidates(
     let candidate = |it: &SignedAnnouncement| {
         let id = it.node_id.to_string();
         Candidate {
-            addr: seed(it).cloned().unwrap_or_else(|| policy.select(it.endpoint_addr())),
+            addr: seed(it).cloned().unwrap_or_else(|| {
+                id_client::default_route::select(policy.select(it.endpoint_addr()))
+            }),
             label: match &it.name {
                 Some(name) => format!("{name} ({})", short_id(&id)),
                 None => short_id(&id).to_owned(),

@@ -126,6 +126,7 @@ impl Secrets {
         };
         let current = current.formerly(secrets.removed().iter().rev().map(Network::tag));
         let session = client.clone().with_network(current).over(node);
+        session.note_paths().await;
         let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
         for peer in session.states().await?.into_iter().filter(|peer| is_gone(peer.state)) {
             secrets.note(&peer.entry.announcement);
@@ -396,7 +397,11 @@ impl Secrets {
         let (live, removed) = (self.networks.iter().map(|(it, _)| it), self.removed());
         let network = live.rev().chain(&removed).find(|it| member.networks.contains(&it.tag()));
         let client = client.clone().with_network(only(network.unwrap_or(self.newest())));
-        client.connect(member.addr.clone()).await?.keyring(0).await
+        client
+            .connect(id_client::default_route::select(member.addr.clone()))
+            .await?
+            .keyring(0)
+            .await
     }
 }
 

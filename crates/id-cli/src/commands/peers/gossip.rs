@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use id_client::{
-    AddressPolicy, AskError, FailKind, Hubs, StandingState, StopReason, Verdict,
+    AddressPolicy, AskError, FailKind, Hubs, StandingState, StopReason, Verdict, default_route,
     id_proto::{Peer, PeerEntry, SignedAnnouncement, Source, iroh_base::EndpointAddr},
     internals::StartNode,
 };
@@ -145,7 +145,9 @@ impl Search<'_> {
             .fold(policy, |policy, hubs| policy.through(&hubs.list()));
         let addr = |peer: &SignedAnnouncement| {
             let named = bootstrap.iter().find(|it| it.id == peer.node_id && !it.is_empty());
-            named.cloned().unwrap_or_else(|| policy.select(peer.endpoint_addr()))
+            named
+                .cloned()
+                .unwrap_or_else(|| default_route::select(policy.select(peer.endpoint_addr())))
         };
         let source = entries.iter().find_map(|entry| match entry.source {
             Source::Told(by) => Some(by),

@@ -8,7 +8,7 @@ use std::{
 
 use futures::{StreamExt, stream};
 use id_client::{
-    AddressPolicy, FailKind, PeerStatus, Session, StopReason,
+    AddressPolicy, FailKind, PeerStatus, Session, StopReason, default_route,
     id_proto::iroh_base::{EndpointAddr, PublicKey, TransportAddr},
     internals::DialOutcome,
     iroh::Endpoint,
@@ -88,6 +88,7 @@ fn candidates(peer: &Row, path: Option<&SocketAddr>, policy: &AddressPolicy) -> 
         peer.addrs.iter().flatten().filter_map(|addr| addr.parse().ok()).collect();
     let carried = peer.dialled.iter().filter(|it| it.outcome == DialOutcome::Carried);
     let paths = carried.filter_map(|it| socket(&it.addr)).chain(path.copied());
+    paths.clone().for_each(|path| default_route::note_sender(path.ip()));
     // A public node announces no inner address. Any other that a peer omits is a router's.
     let is_private = |addr: &SocketAddr| !AddressPolicy::is_global(addr.ip());
     let has_inner = announced.iter().any(is_private);
@@ -155,6 +156,8 @@ mod tests {
     use super::*;
 
     fn probed(announced: &[&str], path: &str) -> Vec<String> {
+        // The result must not depend on this machine's routes.
+        default_route::lift();
         let addrs = Some(announced.iter().map(|ip| format!("{ip}:1")).collect());
         let template = id_render::samples::complete().peers.remove(0);
         let peer = Row { addrs, dialled: Vec::new(), ..template };
