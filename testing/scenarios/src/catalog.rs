@@ -38,6 +38,7 @@ mod restart;
 mod revocation;
 mod roster;
 mod secrets;
+mod servers;
 mod services;
 mod setups;
 mod silence;
@@ -113,6 +114,7 @@ pub static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
         .chain(families)
         .chain(truth::scenarios())
         .chain(public::scenarios())
+        .chain(servers::SCENARIOS.iter().copied())
         .chain(large_dht::scenarios())
         .collect()
 });

@@ -51,7 +51,7 @@ executed! {
     LIBRARIES:       "guides/libraries",            1;
     MACHINES:        "guides/machines",             24;
     MONITORING:      "guides/monitoring",           9;
-    NETWORKING:      "guides/networking",           6;
+    NETWORKING:      "guides/networking",           7;
     PEERS:           "guides/peers",                6;
     ROSTER:          "guides/private-network",      6;
     PROMETHEUS:      "guides/prometheus",           3;

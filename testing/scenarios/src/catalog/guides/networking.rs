@@ -20,7 +20,8 @@ pub(crate) fn hub(world: &mut World) -> Result<Finding> {
     world.move_home(1, Nat::Forwarding(NODE_PORT))?;
     world.move_home(2, Nat::Usual)?;
     let [hub, laptop] = machines(world, ["hub", "laptop"]);
-    let [status, second_hub, listen, join, trial, peers] = manual::NETWORKING.commands()?;
+    let [status, second_hub, _routes, listen, join, trial, peers] =
+        manual::NETWORKING.commands()?;
     let node = laptop.start_node(&trial)?;
     laptop.expect(&peers, 0, &[&node.value("node id")?[..10]])?;
     drop(node);
