@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use id_client::{AddressPolicy, default_route};
 use id_core::{
     Role,
     membership::{Checkpoint, News},
@@ -126,10 +127,18 @@ impl Actor {
         self.save_at = Duration::MAX;
     }
 
-    /// Tells the core of a hub where the peers are, which it needs after a restart or an isolation.
+    /// Tells the core where the peers are. A hub needs that after a restart or an isolation. Any
+    /// other node with a public address needs only the private ones, to dial them after a restart.
     fn note_ips(&mut self) {
         if self.members().is_hub() {
-            self.core.note_ips(self.context.routes.places());
+            return self.core.note_ips(self.context.routes.places());
+        }
+        for source in default_route::sources().filter(|it| AddressPolicy::is_global(*it)) {
+            let mut places = self.context.routes.places();
+            places.retain(|_, ip| {
+                ip.to_canonical().is_ipv4() == source.is_ipv4() && !AddressPolicy::is_global(*ip)
+            });
+            self.core.note_ips(places);
         }
     }
 
