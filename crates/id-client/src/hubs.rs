@@ -5,6 +5,7 @@
 //! for a direct path. As a result, a hub's failure requires no new announcements, and an
 //! announcement cannot make the endpoint contact a relay.
 
+mod black_hole;
 mod groups;
 mod head_start;
 mod lookup;
@@ -28,13 +29,16 @@ use id_proto::{
     hub::{self, Hub, MAX_HUBS},
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
-use iroh::{Endpoint, endpoint::WeakConnectionHandle};
+use iroh::{
+    Endpoint,
+    endpoint::{Connection, WeakConnectionHandle},
+};
 use n0_future::time::timeout;
 
 pub use id_proto::hub::Login;
 
 pub(crate) use self::head_start::with_brief_head_start;
-pub(crate) use self::lookup::{name_hubs, with_hubs};
+pub(crate) use self::lookup::{fallback, name_hubs, with_hubs};
 use self::{
     groups::{Groups, Lease},
     head_start::HeadStarts,
@@ -77,7 +81,7 @@ struct HubsShared {
     groups: Groups,
     /// The node on this machine, which is never dialled through a hub.
     local: Option<PublicKey>,
-    connections: Vec<WeakConnectionHandle>,
+    connections: Vec<(PublicKey, WeakConnectionHandle)>,
     /// The endpoint's last two external addresses of each IP version, the newest last. The previous
     /// one is kept because the endpoint still reports a removed address for a while.
     outer: Vec<SocketAddr>,
@@ -136,9 +140,8 @@ impl Hubs {
     /// Returns the route to each peer that has an open connection.
     #[doc(hidden)]
     pub fn routes(&self) -> BTreeMap<PublicKey, Route> {
-        let (connections, mut routes) = (self.lock().connections.clone(), BTreeMap::new());
-        let open = connections.iter().filter_map(WeakConnectionHandle::upgrade);
-        for connection in open.filter(|it| it.close_reason().is_none()) {
+        let mut routes = BTreeMap::new();
+        for connection in self.connections(None) {
             let Some(route) = Route::of(&connection) else { continue };
             let rank = |it: Route| (it.path == PathKind::Relay, it.rtt);
             let best = routes.entry(connection.remote_id()).or_insert(route);
@@ -148,6 +151,14 @@ impl Hubs {
             }
         }
         routes
+    }
+
+    /// Returns the open connections to `peer`, or to all peers.
+    fn connections(&self, peer: Option<&PublicKey>) -> impl Iterator<Item = Connection> + use<> {
+        let state = self.lock();
+        let matching = state.connections.iter().filter(|it| peer.is_none_or(|id| *id == it.0));
+        let handles: Vec<_> = matching.map(|it| it.1.clone()).collect();
+        handles.into_iter().filter_map(|it| it.upgrade()).filter(|it| it.close_reason().is_none())
     }
 
     fn lock(&self) -> MutexGuard<'_, HubsShared> {

@@ -55,6 +55,7 @@ pub mod default_route;
 mod endpoints;
 mod entry;
 pub mod frame;
+mod gauge;
 mod handshake;
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
 #[doc(hidden)]
@@ -124,6 +125,8 @@ pub mod internals {
             Agreement, Alone, Answer, DialOutcome, Dialled, FailStage, Graph, Named, Past, Told,
             Use, View,
         },
+        gauge::{Recovery, gauged},
+        handshake::is_dial_marker,
         hubs::{Login, Uplinks, connect_direct_first, subnet, with_head_start},
         misdial::{connect, connect_watched, is_misdialled},
         names::{

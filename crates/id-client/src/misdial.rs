@@ -17,18 +17,18 @@ use iroh::{
     Endpoint, EndpointAddr, PublicKey,
     endpoint::{
         ConnectError, ConnectOptions, ConnectingError, Connection, ConnectionError, Incoming,
+        IncomingAddr,
     },
 };
 
 use crate::{
     client::TLS_ALERTS,
     clock,
-    handshake::handshake,
+    handshake::{MARKER_PREFIX, RELAYED_ALPN, handshake},
     hubs::{dialable, with_hubs},
 };
 
-const PREFIX: &[u8] = b"id/to/";
-/// Number of id bytes after [`PREFIX`]. Origin: four bytes suffice to distinguish nodes, and they
+/// Number of id bytes after [`MARKER_PREFIX`]. Origin: four bytes suffice to distinguish nodes, and they
 /// are sent unencrypted.
 const ID_LEN: usize = 4;
 /// Timeout of the redial, after which the first dial's error is reported. Origin: it allows for
@@ -132,16 +132,19 @@ async fn dial_with_target_alpn(
     Ok(handshake(endpoint, &peer, alpn, &options, |it| it).await??)
 }
 
-/// Returns whether a connection attempt names a node other than `me`. Such an attempt must be
-/// ignored.
+/// Returns whether a connection attempt names a node other than `me`, or is the direct copy of one
+/// that is meant to pass a relay. Such an attempt must be ignored.
 pub fn is_misdialled(incoming: &Incoming, me: &PublicKey) -> bool {
     let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
     let mut alpns = alpns.into_iter().flatten().map_while(Result::ok);
-    alpns.any(|alpn| alpn.starts_with(PREFIX) && alpn != target_alpn(me))
+    alpns.any(|alpn| {
+        alpn.starts_with(MARKER_PREFIX) && alpn != target_alpn(me)
+            || alpn == RELAYED_ALPN && matches!(incoming.remote_addr(), IncomingAddr::Ip(_))
+    })
 }
 
 fn target_alpn(peer: &PublicKey) -> Vec<u8> {
-    [PREFIX, &peer.as_bytes()[..ID_LEN]].concat()
+    [MARKER_PREFIX, &peer.as_bytes()[..ID_LEN]].concat()
 }
 
 /// Returns whether the handshake ended in a TLS alert: the responder had another key, or rejected

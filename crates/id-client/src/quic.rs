@@ -12,6 +12,8 @@ use rustls::{
     },
 };
 
+use crate::gauge::{Recovery, gauged};
+
 /// Initial congestion window, in bytes. Origin: 32 packets, as in Chromium and its servers. With
 /// iroh's ten, pacing sends the few packets of a request and its response a tenth of a round trip
 /// apart.
@@ -70,7 +72,7 @@ pub fn for_questions(transport: QuicTransportConfigBuilder) -> QuicTransportConf
     transport
         .initial_mtu(INITIAL_MTU)
         .mtu_discovery_config(None)
-        .congestion_controller_factory(Arc::new(congestion))
+        .congestion_controller_factory(gauged(Arc::new(congestion), Recovery::Redial))
 }
 
 /// Returns a TLS provider that makes handshakes cheaper, for an endpoint that queries many peers.

@@ -195,7 +195,7 @@ impl Services {
             true => vec![
                 Protocol {
                     alpn: MEMBER_ALPN,
-                    transport: carrier::lasting(carrier::unadmitted()),
+                    transport: liveness::lasting(carrier::unadmitted()),
                     handler: node.members_only(provide::Handler::new(&shared)).into(),
                 },
                 Protocol {

@@ -4,7 +4,8 @@ use std::{future::pending, io, sync::Arc, time::Duration};
 
 use id_proto::services::wire::MAX_MESSAGE_LEN;
 use iroh::endpoint::{
-    Connection, ConnectionError, QuicTransportConfig, QuicTransportConfigBuilder, VarInt,
+    Connection, ConnectionError, ControllerFactory, QuicTransportConfig,
+    QuicTransportConfigBuilder, VarInt,
 };
 
 use super::congestion;
@@ -30,7 +31,19 @@ pub fn outgoing() -> QuicTransportConfigBuilder {
         .stream_receive_window(STREAM_WINDOW.into())
         .receive_window(CONNECTION_WINDOW.into())
         .send_window(SEND_WINDOW)
-        .congestion_controller_factory(Arc::new(congestion::Factory))
+        .congestion_controller_factory(congestion_control())
+}
+
+/// Returns the congestion control of these connections.
+pub fn congestion_control() -> Arc<dyn ControllerFactory + Send + Sync> {
+    Arc::new(congestion::Factory)
+}
+
+/// Makes a connection send a small packet that needs an acknowledgement, and gives it its full
+/// window. iroh has no ping, but announces a window that has grown.
+pub fn ping(connection: &Connection) {
+    connection.set_receive_window((CONNECTION_WINDOW - 1).into());
+    connection.set_receive_window(CONNECTION_WINDOW.into());
 }
 
 /// Returns the settings of an incoming connection, which has room for one request until

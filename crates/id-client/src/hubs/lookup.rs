@@ -19,11 +19,15 @@ use iroh::{
         Error, Item,
     },
 };
-use n0_future::boxed::BoxStream;
+use n0_future::{
+    boxed::BoxStream,
+    task::{AbortOnDropHandle, spawn},
+};
 use tokio::sync::watch;
 
 use super::{
     Hubs, Login,
+    black_hole::Fallback,
     mux::{Mux, Proxy},
     preset::{has_relay, is_hub_addr, warn_of},
 };
@@ -68,6 +72,7 @@ struct Locator {
 struct Lookup {
     locator: Locator,
     _proxy: Option<Arc<Mux>>,
+    _stalls: Option<AbortOnDropHandle<()>>,
     leak_warning: Once,
 }
 
@@ -91,7 +96,9 @@ impl AddressLookupBuilder for LookupBuilder {
         let mux = started.clone().filter(|_| is_proxy);
         let locator = Locator { hubs, relays, instance: instance(endpoint), mux };
         locators().push(locator.clone());
-        Ok(Lookup { locator, _proxy: started, leak_warning: Once::new() })
+        let _stalls =
+            locator.fallback().map(|it| AbortOnDropHandle::new(spawn(it.examine_stalls())));
+        Ok(Lookup { locator, _proxy: started, _stalls, leak_warning: Once::new() })
     }
 }
 
@@ -115,6 +122,10 @@ impl Locator {
     fn of(endpoint: &Endpoint) -> Option<Self> {
         let instance = instance(endpoint);
         locators().iter().rfind(|it| it.instance == instance).cloned()
+    }
+
+    fn fallback(&self) -> Option<Fallback> {
+        Some(Fallback { hubs: self.hubs.clone(), mux: self.mux.clone()? })
     }
 
     /// Returns the relays through which `peer` is dialled, and inserts them into the endpoint's
@@ -179,6 +190,11 @@ impl AddressLookup for Lookup {
 pub(crate) fn with_hubs(endpoint: &Endpoint, mut peer: EndpointAddr) -> EndpointAddr {
     peer.addrs.extend(Locator::of(endpoint).into_iter().flat_map(|it| it.locate(&peer.id)));
     peer
+}
+
+/// Returns the endpoint's hubs as a replacement for direct paths, if it has a multiplexer.
+pub(crate) fn fallback(endpoint: &Endpoint) -> Option<Fallback> {
+    Locator::of(endpoint)?.fallback()
 }
 
 /// Replaces the multiplexer's URL in `paths` by the URLs of the hubs that have recently carried

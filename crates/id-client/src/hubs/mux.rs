@@ -17,6 +17,7 @@ mod frame;
 mod link;
 mod proxy;
 mod routes;
+mod segments;
 #[cfg(test)]
 mod tests;
 mod uplink;
@@ -36,7 +37,7 @@ use n0_future::task::AbortOnDropHandle;
 use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
-    time::Instant,
+    time::{Instant, timeout},
 };
 
 pub(super) use self::proxy::Proxy;
@@ -112,6 +113,26 @@ impl Mux {
     pub(super) fn carriers(&self, peer: &PublicKey) -> Vec<Hub> {
         let ids: Vec<_> = lock(&self.shared.routes).heard_at(peer.as_bytes()).collect();
         lock(&self.uplinks).iter().map(|it| it.hub).filter(|it| ids.contains(&it.id)).collect()
+    }
+
+    /// Returns whether a hub relays for this endpoint, and has not just reported `peer` as absent.
+    pub(super) fn may_reach(&self, peer: &PublicKey) -> bool {
+        let (logins, now) = (self.logins(), self.shared.now());
+        let routes = lock(&self.shared.routes);
+        let mut active = logins.iter().filter(|it| it.1 == Login::Active);
+        active.any(|(hub, _)| !routes.is_absent(peer.as_bytes(), hub.id, now))
+    }
+
+    /// Returns whether a hub has carried a packet from `peer` within this time, or `peer` is a hub
+    /// that responds by TCP within it.
+    pub(super) async fn hears(&self, peer: PublicKey, time: Duration) -> bool {
+        let heard_at = lock(&self.shared.routes).last_heard(peer.as_bytes());
+        if heard_at.is_some_and(|at| self.shared.now() < at + time) {
+            return true;
+        }
+        let own = self.logins().into_iter().find(|it| it.0.id == peer && it.1 == Login::Active);
+        let Some((hub, _)) = own else { return false };
+        timeout(time, segments::responds(hub)).await.unwrap_or(false)
     }
 
     pub(super) fn logins(&self) -> Vec<(Hub, Login)> {

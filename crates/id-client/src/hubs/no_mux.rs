@@ -1,7 +1,7 @@
 //! A stub of the multiplexer for browsers, which cannot listen on a port. There, iroh connects to
 //! the hubs' own URLs.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use id_proto::{
     hub::Hub,
@@ -42,6 +42,14 @@ impl Mux {
     pub(super) fn retry(&self, _: &Hub) {}
 
     pub(super) fn carriers(&self, _: &PublicKey) -> Vec<Hub> {
+        match *self {}
+    }
+
+    pub(super) fn may_reach(&self, _: &PublicKey) -> bool {
+        match *self {}
+    }
+
+    pub(super) async fn hears(&self, _: PublicKey, _: Duration) -> bool {
         match *self {}
     }
 

@@ -75,11 +75,11 @@ impl EndpointHooks for ConnectionTracker {
         // A weak handle keeps its connection's memory allocated, so closed ones must be pruned.
         // Pruning only when the vector is full takes amortized constant time.
         if connections.len() == connections.capacity() {
-            connections.retain(|it| it.upgrade().is_some_and(|it| it.close_reason().is_none()));
+            connections.retain(|it| it.1.upgrade().is_some_and(|it| it.close_reason().is_none()));
             connections.shrink_to(2 * connections.len());
             connections.reserve(connections.len());
         }
-        connections.push(connection.weak_handle());
+        connections.push((connection.remote_id(), connection.weak_handle()));
         AfterHandshakeOutcome::Accept
     }
 }

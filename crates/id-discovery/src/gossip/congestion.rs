@@ -6,7 +6,7 @@
 
 use std::{any::Any, sync::Arc, time::Instant};
 
-use id_client::internals::{for_questions, limited_transport};
+use id_client::internals::{Recovery, for_questions, gauged, limited_transport};
 use iroh::endpoint::{Controller, ControllerFactory, QuicTransportConfigBuilder, RttEstimator};
 use noq::congestion::CubicConfig;
 
@@ -14,7 +14,8 @@ use noq::congestion::CubicConfig;
 ///
 /// Like a request, it skips MTU discovery, whose probes would double the cost of a new link.
 pub(crate) fn transport() -> QuicTransportConfigBuilder {
-    for_questions(limited_transport()).congestion_controller_factory(Arc::new(Factory))
+    for_questions(limited_transport())
+        .congestion_controller_factory(gauged(Arc::new(Factory), Recovery::Redial))
 }
 
 struct Factory;

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use id_client::internals::limited_transport;
+use id_client::internals::{is_dial_marker, limited_transport};
 use id_proto::{roster::JOIN_ALPN_PREFIX, version::META_ALPN};
 use iroh::{
     Endpoint,
@@ -210,7 +210,8 @@ async fn accept(
 
 /// Returns the protocol that the caller offers, if it offers only one.
 fn sole_protocol(alpns: Vec<Vec<u8>>) -> Option<Vec<u8>> {
-    let mut protocols = alpns.into_iter().filter(|it| !it.starts_with(JOIN_ALPN_PREFIX));
+    let mut protocols =
+        alpns.into_iter().filter(|it| !it.starts_with(JOIN_ALPN_PREFIX) && !is_dial_marker(it));
     let first = protocols.next()?;
     protocols.all(|other| other == first).then_some(first)
 }

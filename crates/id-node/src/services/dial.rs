@@ -186,7 +186,7 @@ async fn maintain(shared: Arc<Shared>, host: PublicKey, link: Arc<Link>) {
 }
 
 async fn dial(shared: &Arc<Shared>, host: PublicKey) -> Result<Arc<Carrier>, Refusal> {
-    let transport = carrier::lasting(carrier::outgoing()).build();
+    let transport = liveness::lasting(carrier::outgoing()).build();
     let options = ConnectOptions::new().with_transport_config(transport);
     let addr = shared.reader.with_relays(host.into());
     let connection = id_client::internals::connect(&shared.endpoint, addr, MEMBER_ALPN, options)

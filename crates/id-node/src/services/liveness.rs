@@ -9,11 +9,15 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
+use id_client::internals::{Recovery, gauged};
 use id_proto::{
     iroh_base::{PublicKey, TransportAddr},
     version::META_ALPN,
 };
-use iroh::endpoint::{ConnectOptions, Connection, WeakConnectionHandle};
+use id_streams::carrier;
+use iroh::endpoint::{
+    ConnectOptions, Connection, QuicTransportConfigBuilder, WeakConnectionHandle,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
@@ -28,6 +32,12 @@ const SILENCE: Duration = Duration::from_secs(6);
 const GRACE: Duration = Duration::from_secs(11);
 
 type Addresses = BTreeSet<SocketAddr>;
+
+/// Lets a connection between members survive an outage, and a direct path that drops large packets.
+pub(super) fn lasting(transport: QuicTransportConfigBuilder) -> QuicTransportConfigBuilder {
+    let congestion = gauged(carrier::congestion_control(), Recovery::Migrate(carrier::ping));
+    carrier::lasting(transport).congestion_controller_factory(congestion)
+}
 
 /// Watches a connection, without keeping it open.
 pub(super) fn watch(shared: &Arc<Shared>, connection: &Connection) {

@@ -19,6 +19,9 @@ const MAX_AGE_AT_HANDSHAKE: Duration = Duration::from_secs(1);
 /// path through one hub, and ignores the others until its handshake is confirmed. Origin: a guess at
 /// the time in which a busy node sends that confirmation.
 const CONFIRM_TIME: Duration = Duration::from_millis(500);
+/// How long a hub's report of an absent peer holds. Origin: a dial repeats its packet, and so the
+/// report, within that time.
+const ABSENCE_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of peers with a route. Packets for further ones go through all hubs. Origin: the
 /// clients of a hub.
 const MAX_PEERS: usize = 4096;
@@ -42,6 +45,7 @@ pub struct Routes {
 #[derive(Debug, Default)]
 struct Route {
     heard: Vec<(PublicKey, Duration)>,
+    absent: Vec<(PublicKey, Duration)>,
     copy_at: Duration,
     copy_all_until: Duration,
 }
@@ -86,6 +90,7 @@ impl Routes {
         let Some(route) = self.peers.get_mut(peer) else { return false };
         route.heard.retain(|it| it.0 != hub);
         route.heard.push((hub, now));
+        route.absent.retain(|it| it.0 != hub);
         if packet == Packet::Handshake {
             route.copy_all_until = now + CONFIRM_TIME;
         }
@@ -97,11 +102,24 @@ impl Routes {
         self.peers.get(peer).into_iter().flat_map(|it| &it.heard).map(|it| it.0)
     }
 
+    /// Returns when `peer` was last heard through any hub.
+    pub(crate) fn last_heard(&self, peer: &[u8; 32]) -> Option<Duration> {
+        self.peers.get(peer)?.heard.iter().map(|it| it.1).max()
+    }
+
     /// Records that `peer` is not connected to `hub`.
-    pub fn on_absent(&mut self, peer: &[u8; 32], hub: PublicKey) {
+    pub fn on_absent(&mut self, peer: &[u8; 32], hub: PublicKey, now: Duration) {
         if let Some(route) = self.peers.get_mut(peer) {
             route.heard.retain(|it| it.0 != hub);
+            route.absent.retain(|it| it.0 != hub && now < it.1 + ABSENCE_TIME);
+            route.absent.push((hub, now));
         }
+    }
+
+    /// Returns whether `hub` has recently reported that `peer` is not connected to it.
+    pub(crate) fn is_absent(&self, peer: &[u8; 32], hub: PublicKey, now: Duration) -> bool {
+        let mut reports = self.peers.get(peer).into_iter().flat_map(|it| &it.absent);
+        reports.any(|it| it.0 == hub && now < it.1 + ABSENCE_TIME)
     }
 }
 
@@ -132,8 +150,19 @@ mod tests {
         assert_eq!(choose(routes, Packet::Data, 1), Some(far));
         routes.on_received(PEER, Packet::Data, near, Duration::ZERO);
         assert_eq!(choose(routes, Packet::Data, 1), Some(near));
-        routes.on_absent(PEER, near);
+        routes.on_absent(PEER, near, Duration::ZERO);
         assert_eq!(choose(routes, Packet::Data, 1), Some(far));
+    }
+
+    #[test]
+    fn absence_holds_for_one_hub_until_it_expires_or_the_peer_is_heard() {
+        let ([near, far], routes, now) = (hubs(), &mut Routes::default(), Duration::ZERO);
+        choose(routes, Packet::Handshake, 0);
+        routes.on_absent(PEER, near, now);
+        assert_eq!([near, far].map(|hub| routes.is_absent(PEER, hub, now)), [true, false]);
+        assert!(!routes.is_absent(PEER, near, ABSENCE_TIME));
+        routes.on_received(PEER, Packet::Data, near, now);
+        assert!(!routes.is_absent(PEER, near, now));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The task that keeps a connection to one hub, and carries its frames.
 
 use std::{
+    future::pending,
+    io::ErrorKind,
     net::{SocketAddr, UdpSocket},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -18,7 +20,7 @@ use tokio::{
     runtime::Handle,
     sync::{Notify, mpsc},
     task::coop::consume_budget,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 use tokio_websockets::{ClientBuilder, Config, Error, Limits, Message, WebSocketStream};
 use tracing::debug;
@@ -26,7 +28,7 @@ use tracing::debug;
 use super::{
     Effect, Link, Shared,
     frame::{self, Frame},
-    lock,
+    lock, segments,
 };
 use crate::hubs::Login;
 
@@ -35,6 +37,9 @@ use crate::hubs::Login;
 const MAX_QUEUED: usize = 256;
 /// Maximum number of frames that are written before a flush. Origin: iroh uses this batch size.
 pub(super) const MAX_BATCH: usize = 20;
+/// The time after a stall at which a second connection tests whether only the first is stuck.
+/// Origin: a guess; one more retransmission by TCP.
+const STUCK_TIME: Duration = Duration::from_secs(1);
 
 /// The handle of a hub's task. When it is dropped, the task sends the queued frames and ends.
 pub(super) struct Uplink {
@@ -72,10 +77,22 @@ enum Failure {
     Timeout,
     #[error("the hub has closed the connection, or sent an unexpected frame")]
     Closed,
+    #[error("the connection is stuck")]
+    Stuck,
     #[error("the local address is gone")]
     LocalAddrGone,
     #[error(transparent)]
     Socket(#[from] Error),
+}
+
+impl Failure {
+    /// Returns whether the line may drop large segments.
+    fn is_stuck(&self) -> bool {
+        match self {
+            Self::Socket(Error::Io(error)) => error.kind() == ErrorKind::TimedOut,
+            other => matches!(other, Self::Stuck),
+        }
+    }
 }
 
 impl Uplink {
@@ -111,14 +128,18 @@ impl Uplink {
 
 impl Task {
     async fn run(self, mut frames: mpsc::Receiver<Bytes>) {
+        let mut segment_size = None;
         loop {
             tokio::select! {
                 biased;
                 _dial = self.next_effect() => {}
                 () = async { while frames.recv().await.is_some() {} } => return,
             }
-            let Err(failure) = self.connect(&mut frames).await else { return };
-            debug!(hub = %self.hub.addr, %failure, "no connection to the hub");
+            let start = Instant::now();
+            let Err(failure) = self.connect(&mut frames, segment_size).await else { return };
+            debug!(hub = %self.hub.addr, %failure, segment_size, "no connection to the hub");
+            segment_size =
+                failure.is_stuck().then(|| segments::after_stuck(segment_size, start.elapsed()));
             if frames.is_closed() {
                 return;
             }
@@ -129,13 +150,18 @@ impl Task {
     }
 
     /// Logs in, and carries frames until the queue is closed.
-    async fn connect(&self, frames: &mut mpsc::Receiver<Bytes>) -> Result<(), Failure> {
+    async fn connect(
+        &self,
+        frames: &mut mpsc::Receiver<Bytes>,
+        segment_size: Option<u16>,
+    ) -> Result<(), Failure> {
         let (socket, rtt) = tokio::select! {
             biased;
-            result = self.log_in() => result?,
+            result = self.log_in(segment_size) => result?,
             _close = self.next_effect() => return Err(Failure::Timeout),
         };
         self.update_link(|link, now| link.on_opened(rtt, now));
+        segments::limit_retransmissions(socket.get_ref());
         let local = socket.get_ref().local_addr().map_err(Error::Io)?;
         let ((sink, stream), (control, controls)) = (socket.split(), mpsc::channel(2));
         tokio::select! {
@@ -150,14 +176,15 @@ impl Task {
 
     /// Connects and authenticates to the hub. Returns the socket and the duration of the TCP
     /// handshake.
-    async fn log_in(&self) -> Result<(WebSocketStream<TcpStream>, Duration), Failure> {
+    async fn log_in(
+        &self,
+        segment_size: Option<u16>,
+    ) -> Result<(WebSocketStream<TcpStream>, Duration), Failure> {
         let (Hub { id, addr }, key, start) = (self.hub, &self.shared.key, Instant::now());
-        let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
-        let stream = TcpStream::connect(addr).await.map_err(Error::Io)?;
+        let stream = segments::connect(addr, segment_size).await.map_err(Error::Io)?;
         let rtt = start.elapsed();
-        stream.set_nodelay(true).map_err(Error::Io)?;
         // The address is rebuilt without its IPv6 scope id, which a URL cannot contain.
-        let uri = format!("ws://{}/relay", SocketAddr::new(addr.ip(), addr.port()));
+        let uri = format!("ws://{}/relay", SocketAddr::new(addr.ip().to_canonical(), addr.port()));
         let mut request = ClientBuilder::new().uri(&uri).expect("a valid URI");
         let token = self.shared.token(&self.hub);
         lock(&self.state.token).clone_from(&token);
@@ -207,7 +234,12 @@ impl Task {
         control: &mpsc::Sender<Bytes>,
     ) -> Failure {
         let (routes, hub) = (&self.shared.routes, self.hub.id);
-        while let Some(bytes) = next_frame(&mut stream).await {
+        loop {
+            let bytes = match try_next_frame(&mut stream).await {
+                Ok(Some(bytes)) => bytes,
+                Ok(None) => return Failure::Closed,
+                Err(error) => return error.into(),
+            };
             self.update_link(Link::on_heard);
             match Frame::parse(&bytes) {
                 Some(Frame::From { peer, packet }) => {
@@ -217,7 +249,9 @@ impl Task {
                         _ = self.shared.incoming.send(bytes).await;
                     }
                 }
-                Some(Frame::Absent { peer }) => lock(routes).on_absent(peer, hub),
+                Some(Frame::Absent { peer }) => {
+                    lock(routes).on_absent(peer, hub, self.shared.now())
+                }
                 Some(Frame::Ping(data)) => _ = control.try_send(frame::pong(data)),
                 Some(Frame::Pong(data)) => {
                     let ping = lock(&self.ping).take_if(|it| it.0 == data);
@@ -226,16 +260,22 @@ impl Task {
                 _ => {}
             }
         }
-        Failure::Closed
     }
 
     async fn watch(&self, local: SocketAddr, control: &mpsc::Sender<Bytes>) -> Failure {
         let is_gone = |mut addr: SocketAddr| {
             addr.set_port(0);
-            UdpSocket::bind(addr).is_err_and(|it| it.kind() == std::io::ErrorKind::AddrNotAvailable)
+            UdpSocket::bind(addr).is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable)
         };
+        let mut has_stalled = false;
         loop {
-            match self.next_effect().await {
+            let effect = tokio::select! {
+                biased;
+                effect = self.next_effect() => effect,
+                () = self.until_stuck(), if has_stalled => return Failure::Stuck,
+            };
+            has_stalled = effect == Effect::Stalled;
+            match effect {
                 Effect::Ping => {
                     let data = rand::random();
                     *lock(&self.ping) = Some((data, self.shared.now()));
@@ -245,6 +285,16 @@ impl Task {
                 Effect::Stalled | Effect::Dial => {}
                 Effect::Close => return Failure::Timeout,
             }
+        }
+    }
+
+    /// Returns if a stalled connection stays so, although the hub responds on a new one. A busy or
+    /// unreachable hub responds on neither.
+    async fn until_stuck(&self) {
+        let is_stalled = || lock(&self.state.link).rtt().is_none();
+        sleep(STUCK_TIME).await;
+        if !(is_stalled() && segments::responds(self.hub).await && is_stalled()) {
+            pending().await
         }
     }
 
@@ -302,7 +352,14 @@ pub(super) async fn write_all(
 pub(super) async fn next_frame(
     stream: &mut (impl Stream<Item = Result<Message, Error>> + Unpin),
 ) -> Option<Bytes> {
+    try_next_frame(stream).await.ok()?
+}
+
+/// Like [`next_frame`], but returns an error as such.
+async fn try_next_frame(
+    stream: &mut (impl Stream<Item = Result<Message, Error>> + Unpin),
+) -> Result<Option<Bytes>, Error> {
     consume_budget().await;
-    let message = stream.next().await?.ok().filter(Message::is_binary)?;
-    Some(message.into_payload().into())
+    let message = stream.next().await.transpose()?.filter(Message::is_binary);
+    Ok(message.map(|it| it.into_payload().into()))
 }

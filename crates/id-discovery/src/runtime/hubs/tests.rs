@@ -262,7 +262,7 @@ impl World {
             self.clients.insert((hub, from), now);
             if self.clients.get(&(hub, to)).is_none_or(|at| now > *at + HUB_TIMEOUT) {
                 uplink.link.on_heard(now);
-                routes.on_absent(&receiver, id);
+                routes.on_absent(&receiver, id, now);
             }
             let Member { routes, uplinks, .. } = &mut self.members[to];
             for (at, uplink) in
