@@ -157,12 +157,13 @@ impl Fallback {
         let (all, mut sample) = (self.paths(peer), None);
         all.iter().for_each(Paths::ping);
         for (stats, gauge) in all.iter().flat_map(|it| &it.direct) {
-            let sample = sample.get_or_insert(Sample { n_failed, ..Sample::default() });
+            let sample =
+                sample.get_or_insert(Sample { n_failed, rtt: stats.rtt, ..Sample::default() });
             let small = gauge.as_ref().map(Gauge::small_losses).unwrap_or_default();
             sample.n_received += stats.udp_rx.datagrams;
             sample.small.n_lost += small.n_lost;
             sample.small.n_sent += small.n_sent;
-            sample.rtt = sample.rtt.max(stats.rtt);
+            sample.rtt = sample.rtt.min(stats.rtt);
         }
         sample
     }

@@ -16,9 +16,10 @@ const ROUND_TRIPS: u32 = 8;
 const MAX_TIME: Duration = Duration::from_secs(15);
 /// The silence that ends a trial. Origin: an idle gossip link carries a ping at least every 2.5 s.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
-/// The number of large packets that must fail after a small one has passed. Origin: two probe
-/// timeouts.
+/// The number of large packets that must fail during a trial, and after a small one has passed.
+/// Origin: each probe timeout sends two, at intervals that soon reach several seconds.
 const MIN_FAILED: u32 = 4;
+const MIN_FAILED_SINCE_HEARD: u32 = 2;
 /// The share of small packets that may be lost. Origin: a guess. Of 32 packets, 5 % loss exceeds it
 /// once in 1,000 trials, and 50 % stays below it once in 4,000.
 const MAX_LOSS_PERCENT: u32 = 20;
@@ -28,6 +29,7 @@ const MAX_LOSS_PERCENT: u32 = 20;
 pub(super) struct Sample {
     pub(super) n_received: u64,
     pub(super) small: Losses,
+    /// The shortest round trip. A stall inflates that of its own connection.
     pub(super) rtt: Duration,
     /// The packets of the stall that is examined. `None` for a dial that began with the trial,
     /// whose packets follow a known schedule.
@@ -43,6 +45,7 @@ pub(super) enum Verdict {
 /// One examination, during which no large packet has been delivered. Times count from its start.
 #[derive(Debug)]
 pub(super) struct Trial {
+    first: Sample,
     last: Sample,
     heard_at: Duration,
     /// The first sample at which the peer had been heard.
@@ -51,7 +54,7 @@ pub(super) struct Trial {
 
 impl Trial {
     pub(super) fn new(first: Sample) -> Self {
-        Self { last: first, heard_at: Duration::ZERO, first_heard: None }
+        Self { first, last: first, heard_at: Duration::ZERO, first_heard: None }
     }
 
     /// Returns the verdict, or `None` if the trial goes on.
@@ -64,9 +67,13 @@ impl Trial {
             return None;
         }
         self.heard_at = now;
-        let before = self.first_heard.get_or_insert(sample).n_failed;
+        let first_heard = *self.first_heard.get_or_insert(sample);
         // The packets since the last sample may still be in flight.
-        let has_failed = last.n_failed.zip(before).is_none_or(|(n, from)| n >= from + MIN_FAILED);
+        let failed_since = |then: Sample, min: u32| {
+            last.n_failed.zip(then.n_failed).is_none_or(|(n, before)| n >= before + min)
+        };
+        let has_failed = failed_since(self.first, MIN_FAILED)
+            && failed_since(first_heard, MIN_FAILED_SINCE_HEARD);
         let is_lossy = 100 * sample.small.n_lost > MAX_LOSS_PERCENT * sample.small.n_sent;
         let is_due = now >= MIN_TIME + ROUND_TRIPS * sample.rtt;
         (is_due && has_failed && !is_lossy).then_some(Verdict::BlackHole)
@@ -110,6 +117,8 @@ mod tests {
         assert_eq!(run(|_| heard(7)), (Verdict::Inconclusive, 3.25));
         assert_eq!(run(|n| heard(n.min(15))).0, Verdict::Inconclusive);
         assert_eq!(run(|n| heard(n.saturating_sub(14))).0, Verdict::Inconclusive);
+        let brief = |n: u32| Sample { n_failed: Some(n.min(8)), ..heard(n.saturating_sub(10)) };
+        assert_eq!(run(brief).0, Verdict::Inconclusive);
     }
 
     #[test]
