@@ -29,8 +29,9 @@ use crate::{
 
 /// The prefix of the additional ALPNs that tell nodes to ignore a handshake.
 pub(crate) const MARKER_PREFIX: &[u8] = b"id/to/";
-/// The ALPN of a handshake that counts only if it arrives through a relay.
-pub(crate) const RELAYED_ALPN: &[u8] = b"id/relayed";
+/// The ALPN of a handshake that counts only if it arrives through a relay. It has the prefix of
+/// a join's hint, which 0.1.6 also disregards when it chooses a connection's settings.
+pub(crate) const RELAYED_ALPN: &[u8] = b"id/join/relayed";
 
 /// The time after which a dial is slow. Origin: QUIC's first retransmission, after a second, passes
 /// the hubs even if they were held back, and takes a round trip.

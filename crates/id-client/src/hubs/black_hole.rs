@@ -217,8 +217,9 @@ impl Paths {
         self.migration().inspect(|ping| ping(&self.connection));
     }
 
+    /// Code 0 would tell a service's peer that all of its bytes have arrived.
     fn close(&self) {
-        self.connection.close(0_u32.into(), b"black hole");
+        self.connection.close(1_u32.into(), b"black hole");
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::{
     runtime::Handle,
     sync::{Notify, mpsc},
     task::coop::consume_budget,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_websockets::{ClientBuilder, Config, Error, Limits, Message, WebSocketStream};
 use tracing::debug;
@@ -40,6 +40,9 @@ pub(super) const MAX_BATCH: usize = 20;
 /// The time after a stall at which a second connection tests whether only the first is stuck.
 /// Origin: a guess; one more retransmission by TCP.
 const STUCK_TIME: Duration = Duration::from_secs(1);
+/// Timeout of that test after the first connection has timed out, which an outage also causes.
+/// Origin: two round trips by satellite.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The handle of a hub's task. When it is dropped, the task sends the queued frames and ends.
 pub(super) struct Uplink {
@@ -85,16 +88,6 @@ enum Failure {
     Socket(#[from] Error),
 }
 
-impl Failure {
-    /// Returns whether the line may drop large segments.
-    fn is_stuck(&self) -> bool {
-        match self {
-            Self::Socket(Error::Io(error)) => error.kind() == ErrorKind::TimedOut,
-            other => matches!(other, Self::Stuck),
-        }
-    }
-}
-
 impl Uplink {
     pub(super) fn spawn(hub: Hub, shared: Arc<Shared>, runtime: &Handle) -> Self {
         let ((queue, frames), state) = (mpsc::channel(MAX_QUEUED), Arc::<UplinkShared>::default());
@@ -138,11 +131,14 @@ impl Task {
             let start = Instant::now();
             let Err(failure) = self.connect(&mut frames, segment_size).await else { return };
             debug!(hub = %self.hub.addr, %failure, segment_size, "no connection to the hub");
-            segment_size =
-                failure.is_stuck().then(|| segments::after_stuck(segment_size, start.elapsed()));
             if frames.is_closed() {
                 return;
             }
+            let has_timed_out = matches!(&failure, Failure::Socket(Error::Io(it)) if it.kind() == ErrorKind::TimedOut);
+            let is_stuck = matches!(failure, Failure::Stuck)
+                || has_timed_out
+                    && timeout(PROBE_TIMEOUT, segments::responds(self.hub)).await.unwrap_or(false);
+            segment_size = is_stuck.then(|| segments::after_stuck(segment_size, start.elapsed()));
             let login =
                 if matches!(failure, Failure::Refused) { Login::Refused } else { Login::Failed };
             self.update_link(|link, now| link.on_failed(login, now, rand::random()));
