@@ -76,6 +76,8 @@ impl HttpServer {
 #[derive(Debug)]
 pub(crate) struct ServerState {
     reader: Reader,
+    /// Whether `reader` has a fixed table, without a main loop or neighbours.
+    is_fixed: bool,
     endpoint: Endpoint,
     /// Limits the number of documents being rendered or sent.
     documents: Permits,
@@ -94,12 +96,19 @@ impl ServerState {
         let served = Self::new(node.reader(), node.endpoint().clone());
         let follow = served.journal.clone().follow(node.events(), served.responder());
         let following = Some(node.supervisor().spawn("events", follow));
-        Self { targets: Targets::new(data_dir), _journal_task: following, ..served }
+        Self {
+            is_fixed: false,
+            targets: Targets::new(data_dir),
+            _journal_task: following,
+            ..served
+        }
     }
 
+    /// Returns the state for a fixed table.
     pub(crate) fn new(reader: Reader, endpoint: Endpoint) -> Self {
         Self {
             reader,
+            is_fixed: true,
             endpoint,
             documents: Permits::new(documents::MAX_DOCUMENTS),
             pages: Permits::new(documents::MAX_DOCUMENTS),
@@ -138,7 +147,7 @@ fn router(node: Arc<ServerState>, names: HostNames) -> Router {
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics::metrics))
         .route(page::PATH, get(page::handlers::whole))
-        .route(page::PART_PATH, get(page::handlers::part))
+        .route("/peers/", get(page::handlers::without_slash))
         .route(page::DETAILS_ROUTE, get(page::handlers::details))
         .route(page::ASSETS_ROUTE, get(page::handlers::asset))
         .route("/peers.json", get(documents::json))

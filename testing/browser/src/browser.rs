@@ -49,6 +49,13 @@ pub(crate) enum Key {
     ControlEnter,
 }
 
+/// A movement of the mouse's main button.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Button {
+    Down,
+    Up,
+}
+
 #[derive(Debug)]
 pub(crate) struct Browser {
     driver: Driver,
@@ -179,6 +186,16 @@ impl Browser {
             self.command("Input.dispatchKeyEvent", event).await?;
         }
         Ok(())
+    }
+
+    /// Presses or releases the mouse's button at a point of the window.
+    pub(crate) async fn mouse(&self, button: Button, (x, y): (f64, f64)) -> Result<()> {
+        let kind = match button {
+            Button::Down => "mousePressed",
+            Button::Up => "mouseReleased",
+        };
+        let event = json!({ "type": kind, "x": x, "y": y, "button": "left", "clickCount": 1 });
+        self.command("Input.dispatchMouseEvent", event).await
     }
 
     /// Types text where the focus is, as a keyboard would.

@@ -44,13 +44,12 @@ const MEASURED: &str = "await (async () => { \
     return [server, paints()[0].startTime, whole, page.encodedBodySize]; })()";
 
 /// A poll, from its answer on: two frames later the new table was drawn.
-const POLLED: &str = "await new Promise((done) => { let answered; \
-    addEventListener('htmx:after:request', () => { answered = performance.now(); }, { capture: true }); \
-    addEventListener('htmx:after:swap', () => requestAnimationFrame(() => requestAnimationFrame(() => { \
-    const polls = performance.getEntriesByType('resource').filter(({ name }) => name.includes('/peers/part')); \
+const POLLED: &str = "await new Promise((done) => { \
+    new PerformanceObserver((updates) => requestAnimationFrame(() => requestAnimationFrame(() => { \
+    const polls = performance.getEntriesByType('resource').filter(({ serverTiming }) => serverTiming.length > 0); \
     const server = polls.at(-1).serverTiming.reduce((sum, { duration }) => sum + duration, 0); \
-    done([performance.now() - answered, server]); })), { once: true }); \
-    htmx.trigger('#peers', 'refresh'); })";
+    done([performance.now() - updates.getEntries()[0].startTime, server]); }))).observe({ type: 'measure' }); \
+    document.querySelector('#search').requestSubmit(); })";
 
 pub(crate) async fn take(browser: &Browser, url: &str) -> Result<Figures> {
     let mut rounds = Vec::new();

@@ -1,8 +1,11 @@
 //! The private network that the stories look at.
 
-use std::path::Path;
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use id_harness::swarm::{Node, Servers, Swarm};
 use id_proto::{Invitation, Ticket};
 
@@ -16,6 +19,7 @@ const FLAGS: [&str; 7] =
 #[derive(Debug)]
 pub(crate) struct Nodes {
     swarm: Swarm,
+    binary: PathBuf,
     n_started: usize,
 }
 
@@ -23,7 +27,7 @@ impl Nodes {
     pub(crate) fn new(binary: &Path) -> Result<Self> {
         // Nodes run in another directory.
         let binary = binary.canonicalize().with_context(|| format!("{}", binary.display()))?;
-        Ok(Self { swarm: Swarm::with_flags(&binary, &FLAGS)?, n_started: 0 })
+        Ok(Self { swarm: Swarm::with_flags(&binary, &FLAGS)?, binary, n_started: 0 })
     }
 
     /// Makes the nodes that are started from now on use this relay.
@@ -41,8 +45,34 @@ impl Nodes {
     pub(crate) fn start_tagged(&mut self, name: &str, tags: &[&str]) -> Result<&Node> {
         let mut flags = vec!["--name", name];
         flags.extend(tags.iter().flat_map(|tag| ["--tag", tag]));
+        self.start_with(&flags)
+    }
+
+    /// Starts a node with these flags, and waits until it serves.
+    pub(crate) fn start_with(&mut self, flags: &[&str]) -> Result<&Node> {
         self.n_started += 1;
-        self.swarm.start_with(&format!("n{}", self.n_started), &flags)
+        self.swarm.start_with(&format!("n{}", self.n_started), flags)
+    }
+
+    /// Changes settings of the running node with this index.
+    pub(crate) fn configure(&self, index: usize, settings: &[&str]) -> Result<()> {
+        self.run(index, self.swarm.program(&self.binary).args(["config", "set"]).args(settings))
+    }
+
+    /// Runs `id-cli` on the node with this index.
+    pub(crate) fn cli(&self, index: usize, args: &[&str]) -> Result<()> {
+        self.run(index, self.swarm.program(&self.binary.with_file_name("id-cli")).args(args))
+    }
+
+    fn run(&self, index: usize, command: &mut Command) -> Result<()> {
+        let dir = self.swarm.dir().join(&self.swarm.nodes()[index].name);
+        let output = command.env("ID_DATA_DIR", dir).output()?;
+        ensure!(
+            output.status.success(),
+            "{command:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        Ok(())
     }
 
     /// Returns the first node's ticket, with the network's secret.

@@ -5,6 +5,7 @@ mod alone;
 mod comings;
 mod crawler;
 mod crowds;
+mod departures;
 mod events;
 mod fleet;
 mod hostile;
@@ -13,6 +14,8 @@ mod missing;
 mod names;
 mod outages;
 mod plain;
+mod stale;
+mod steady;
 
 use std::{
     path::PathBuf,
@@ -25,8 +28,16 @@ use crate::{Cli, browser::Browser};
 
 /// How many rows the table of those who are there has, ours included.
 const N_ROWS: &str = "document.querySelectorAll('#present tbody tr').length";
-/// Makes the page fetch its tables, whether or not they have changed.
-const POLL: &str = "(htmx.trigger('#peers', 'refresh'), true)";
+/// Makes the page fetch its tables, whether or not they have changed, and waits until it shows them.
+const UPDATE: &str = "await new Promise((done) => { \
+    new PerformanceObserver(() => done(true)).observe({ type: 'measure' }); \
+    document.querySelector('#search').requestSubmit(); })";
+
+/// Types `text` in place of what is in the search box.
+async fn search(browser: &Browser, text: &str) -> Result<()> {
+    browser.run("document.querySelector('#q').select()").await?;
+    browser.write(text).await
+}
 
 /// What the stories are given.
 #[derive(Debug)]
@@ -44,6 +55,9 @@ enum Story {
     Alone,
     Comings,
     Missing,
+    Departures,
+    Stale,
+    Steady,
     Fleet,
     Names,
     Hostile,
@@ -57,10 +71,13 @@ enum Story {
 }
 
 impl Story {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 16] = [
         Self::Alone,
         Self::Comings,
         Self::Missing,
+        Self::Departures,
+        Self::Stale,
+        Self::Steady,
         Self::Fleet,
         Self::Names,
         Self::Hostile,
@@ -79,6 +96,9 @@ impl Story {
             Self::Alone => "alone",
             Self::Comings => "comings",
             Self::Missing => "missing",
+            Self::Departures => "departures",
+            Self::Stale => "stale",
+            Self::Steady => "steady",
             Self::Fleet => "fleet",
             Self::Names => "names",
             Self::Hostile => "hostile",
@@ -98,6 +118,9 @@ impl Story {
             Self::Alone => alone::tell(stage).await,
             Self::Comings => comings::tell(stage).await,
             Self::Missing => missing::tell(stage).await,
+            Self::Departures => departures::tell(stage).await,
+            Self::Stale => stale::tell(stage).await,
+            Self::Steady => steady::tell(stage).await,
             Self::Fleet => fleet::tell(stage).await,
             Self::Names => names::tell(stage).await,
             Self::Hostile => hostile::tell(stage).await,

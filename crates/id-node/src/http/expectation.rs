@@ -44,12 +44,14 @@ impl<'a> Expectation<'a> {
         for (id, member) in permanent.filter(|(id, _)| !is_listed(id)) {
             let has_left = view.is_excused(id);
             // Services are listed only for as long as their host is.
-            let tags = view.last_announcement(id).into_iter().flat_map(|it| it.tags());
+            let announcement = view.last_announcement(id);
+            let tags = announcement.into_iter().flat_map(|it| it.tags());
             let tags = tags.filter(|(key, _)| !key.starts_with("svc.") && !key.starts_with("id."));
             let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
             absent.push(Row {
                 node_id: id.to_string(),
                 name: member.name.clone(),
+                verified: announcement.is_some(),
                 state: Some(has_left.then_some(PeerState::Left)),
                 gone_secs: Some(f64::INFINITY),
                 agent: Some("-".to_owned()),

@@ -1,11 +1,12 @@
 //! The peers page: an HTML rendering of the [`Document`] in `/peers.json`, in three [`View`]s.
 //!
-//! It works without scripts. With them, the [`part`] below the header is refetched when it changes.
+//! It works without scripts. With them, it polls its own address, and patches what has changed.
 
 pub(super) mod handlers;
 mod query;
 
 mod details;
+mod doubts;
 mod duplicates;
 mod health;
 mod machine;
@@ -15,17 +16,18 @@ mod order;
 mod rows;
 mod search;
 mod services;
+mod subjects;
 
 #[cfg(test)]
 mod tests;
 
 use id_discovery::Standing;
 use id_proto::{DEFAULT_TOPIC, PeerState, services::Principal};
-use id_render::{Document, sanitize};
+use id_render::{Document, Row, sanitize};
 use maud::{DOCTYPE, Html, html};
 
 use self::{
-    handlers::{HTMX, ICON, SCRIPT, STYLE},
+    handlers::{ICON, SCRIPT, STYLE},
     health::Trouble,
     matches::Matches,
     members::Members,
@@ -36,8 +38,6 @@ use super::expectation::Expectation;
 
 /// Path of the page.
 pub(super) const PATH: &str = "/peers";
-/// Path of the polled fragment.
-pub(super) const PART_PATH: &str = "/peers/part";
 /// Path of the machines' pages, and their route pattern.
 const DETAILS_PATH: &str = "/peers/node";
 pub(super) const DETAILS_ROUTE: &str = "/peers/node/{id}";
@@ -54,11 +54,6 @@ const MAX_ROWS: usize = 10_000;
 /// such a network changes all the time, and a browser takes 0.1 s to replace 1,000 rows.
 const SLOW_POLL_THRESHOLD: usize = 1000;
 
-/// The browser's back button reloads the page, and htmx adds no styles. The settle delay is 0, because
-/// a click during it would load the whole page.
-const HTMX_CONFIG: &str =
-    r#"{"history":"reload","includeIndicatorCSS":false,"defaultSettleDelay":0}"#;
-
 /// The input for rendering the page.
 #[derive(Debug, Clone, Copy)]
 struct Context<'a> {
@@ -72,6 +67,8 @@ struct Context<'a> {
     is_dht_silent: bool,
     /// This node's standing.
     standing: &'a Standing,
+    /// Whether this node cannot tell if its peers are up.
+    is_cut_off: bool,
     /// Advice on getting a working hub. Set if the network has hubs, but none relays for this node.
     hub_advice: Option<&'a str>,
     /// The id of this node.
@@ -96,25 +93,58 @@ impl Context<'_> {
         self.views().find(|view| *view == self.query.view).unwrap_or_default()
     }
 
-    /// Returns the word that denotes a machine in a suggested command: its name, if the roster
+    /// Returns whether `peer` should be up, and is not.
+    fn is_missing(&self, peer: &Row) -> bool {
+        !peer.is_up() && self.expectation.is_fault(peer)
+    }
+
+    /// Renders the word that denotes a machine in a suggested command: its name, if the roster
     /// vouches for that and a shell takes it literally, or else its id.
-    fn argument<'b>(&'b self, node_id: &'b str) -> &'b str {
+    fn argument(&self, node_id: &str) -> Html {
         let is_plain = |name: &&str| {
             name.starts_with(|c: char| c.is_ascii_alphanumeric())
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
                 && matches!(name.parse(), Ok(Principal::Member(_)))
         };
-        self.expectation.vouched_name(node_id).filter(is_plain).unwrap_or(node_id)
+        let name = self.expectation.vouched_name(node_id).filter(is_plain);
+        html! { @if let Some(name) = name { (name) } @else { span.id { (node_id) } } }
     }
 }
 
-/// Renders the whole page.
-fn full(cx: &Context<'_>) -> Html {
-    frame(cx, Some(cx.view()), &html! { main { (peers(cx)) } })
+/// What a page has inside the frame that all pages share.
+#[derive(Debug)]
+struct Content {
+    /// The view, unless it is a machine's page.
+    view: Option<View>,
+    /// The canonical address, which the page polls.
+    url: String,
+    /// The start of the title.
+    title: String,
+    /// The number of machines that a search has found.
+    n_found: Option<usize>,
+    body: Html,
 }
 
-/// Renders a document around `main`, which is the `current` view or a machine's page.
-fn frame(cx: &Context<'_>, current: Option<View>, main: &Html) -> Html {
+/// Renders the view that the query names.
+fn full(cx: &Context<'_>) -> Html {
+    let (view, mut url, mut n_found) = (cx.view(), cx.query.url(), None);
+    let body = match (view, cx.members) {
+        (View::Services, _) => cx.services.render(cx),
+        (View::Members, Some(members)) => members.render(cx),
+        _ => {
+            let found = Matches::of(cx);
+            (url, n_found) = (found.query.url(), cx.query.search.is_on().then(|| found.n_found()));
+            machines(cx, &found)
+        }
+    };
+    let title = cx.document.presence_counts().to_string();
+    frame(cx, &Content { view: Some(view), url, title, n_found, body })
+}
+
+/// Renders a document. The script leaves the elements with `data-local` out of its updates.
+fn frame(cx: &Context<'_>, content: &Content) -> Html {
+    let (trouble, as_of) = (Trouble::of(cx), &cx.document.header.generated_at);
+    let poll_ms = if cx.document.peers.len() > SLOW_POLL_THRESHOLD { 2000 } else { 1000 };
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -122,68 +152,61 @@ fn frame(cx: &Context<'_>, current: Option<View>, main: &Html) -> Html {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
-                meta name="htmx-config" content=(HTMX_CONFIG);
-                (title(cx))
+                title { @if trouble.is_fault() { "✕ " } (content.title) " · " (own_name(cx)) }
                 link rel="icon" type="image/svg+xml" href=(asset(&ICON));
                 link rel="stylesheet" href=(asset(&STYLE));
-                script src=(asset(&HTMX)) defer {}
                 script src=(asset(&SCRIPT)) defer {}
             }
             body {
-                (header(cx, current))
-                (main)
+                (header(cx, content.view))
+                main {
+                    p #silence data-local {}
+                    section #peers tabindex="-1" aria-labelledby="heading" data-url=(content.url)
+                        data-version=(cx.version) data-poll-ms=(poll_ms) {
+                        (trouble.render(cx))
+                        div #counts {
+                            (summary(cx, content.n_found))
+                            p #when data-local {
+                                span { "as of " span #age { (as_of) } span.reload { "; reload to update" } }
+                                button #pause type="button" { "pause" }
+                            }
+                        }
+                        (content.body)
+                    }
+                }
                 (footer(cx))
             }
         }
     }
 }
 
-/// Renders the polled fragment: the title, the health, the summary and the tables.
-fn part(cx: &Context<'_>) -> Html {
-    html! { (title(cx)) (peers(cx)) }
+fn machines(cx: &Context<'_>, found: &Matches<'_>) -> Html {
+    let columns = rows::Columns::of(cx);
+    html! {
+        div #machines data-columns=(columns.names()) {
+            @if found.is_gone_first { (rows::gone(cx, found, columns)) }
+            (rows::present(cx, found, columns))
+            @if !found.is_gone_first { (rows::gone(cx, found, columns)) }
+            (hint(cx, found))
+            (rows::pages(found))
+        }
+    }
 }
 
-fn peers(cx: &Context<'_>) -> Html {
-    let found = Matches::of(cx);
-    let columns = rows::Columns::of(cx);
-    let poll_secs = if cx.document.peers.len() > SLOW_POLL_THRESHOLD { 2 } else { 1 };
+/// Renders the hint that a search has found no `things`.
+fn no_match(cx: &Context<'_>, things: &str) -> Html {
+    let unfiltered = Query { search: Default::default(), ..cx.query.clone() };
     html! {
-        // Every request from this section includes the current text of the search box.
-        section #peers tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url())
-            hx-trigger=(format_args!("every {poll_secs}s, refresh")) hx-sync="this:drop"
-            hx-include:inherited="#q" hx-target:inherited="#peers" hx-swap:inherited="outerHTML"
-            data-url=(found.query.url()) data-version=(cx.version) data-columns=(columns.names()) {
-            (Trouble::of(cx).render(cx))
-            (summary(cx, &found))
-            p.when {
-                span { "as of " (cx.document.header.generated_at) }
-                button #pause type="button" aria-pressed="false" { "pause" }
-            }
-            @match (cx.view(), cx.members) {
-                (View::Services, _) => (cx.services.render(cx)),
-                (View::Members, Some(members)) => (members.render(cx)),
-                _ => {
-                    @if found.is_gone_first { (rows::gone(&found, columns)) }
-                    (rows::present(cx, &found, columns))
-                    @if !found.is_gone_first { (rows::gone(&found, columns)) }
-                    (hint(cx, &found))
-                    (rows::pages(&found))
-                }
-            }
-            // A search keeps the view and the sort order.
-            input type="hidden" form="search" name="view" value=(cx.view().as_str());
-            input type="hidden" form="search" name="sort" value=(found.query.sort);
-        }
+        p.hint { "No " (things) " match “" bdi { (cx.query.search.as_str()) } "”. " a href=(unfiltered.url()) { "Show all" } }
     }
 }
 
 /// Renders a hint if there are no peers to show.
 fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Html {
     let (search, network) = (&found.query.search, &cx.document.header.network);
-    let unfiltered = Query { search: Default::default(), ..found.query.clone() };
     html! {
         @if search.is_on() && found.n_found() == 0 {
-            p.hint { "No peers match “" bdi { (search.as_str()) } "”. " a href=(unfiltered.url()) { "Show all" } }
+            (no_match(cx, "peers"))
         } @else if !search.is_on() && cx.document.peers.len() <= 1 && found.n_gone() == 0 {
             p.hint {
                 "No other peers yet. "
@@ -202,22 +225,18 @@ fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Html {
     }
 }
 
-fn title(cx: &Context<'_>) -> Html {
-    let counts = cx.document.presence_counts();
-    html! { title { @if Trouble::of(cx).is_fault() { "✕ " } (counts) " · " (own_name(cx)) } }
-}
-
 fn header(cx: &Context<'_>, current: Option<View>) -> Html {
     html! {
         header {
             @if current.is_some() { a.skip href="#peers" { "skip to the content" } }
-            h1 #heading { span.prompt aria-hidden="true" { "❯ " } "peers of " bdi { (own_name(cx)) } }
+            h1 #heading { span.prompt aria-hidden="true" { "❯ " } "peers of " bdi #own-name { (own_name(cx)) } }
             nav aria-label="Views" {
                 @for view in cx.views() {
-                    a href=(view.url()) aria-current=[(current == Some(view)).then_some("page")] { (view.as_str()) }
+                    @let to = Query { view, search: cx.query.search.clone(), ..Query::default() };
+                    a #{ "to-view-" (view.as_str()) } href=(to.url()) aria-current=[(current == Some(view)).then_some("page")] { (view.as_str()) }
                 }
             }
-            @if current.is_some() { (search::form(&cx.query.search)) }
+            @if current.is_some() { (search::form(cx.query)) }
         }
     }
 }
@@ -239,13 +258,13 @@ fn footer(cx: &Context<'_>) -> Html {
             nav aria-label="For programs" {
                 @for name in ["peers.json", "metrics", "readyz", "livez"] { a href={ "/" (name) } { (name) } }
             }
-            p #news role="status" {}
+            p #news role="status" data-local {}
         }
     }
 }
 
 /// Renders the counts. Screen readers announce each change, so it contains no fast-changing values.
-fn summary(cx: &Context<'_>, found: &Matches<'_>) -> Html {
+fn summary(cx: &Context<'_>, n_found: Option<usize>) -> Html {
     let counts = cx.document.presence_counts();
     let n_all = cx.document.peers.len() + counts.gone;
     let n_revoked =
@@ -256,9 +275,7 @@ fn summary(cx: &Context<'_>, found: &Matches<'_>) -> Html {
             @if n_revoked > 0 && cx.members.is_some() {
                 ", " a #revoked href=(View::Members.url()) { (n_revoked) " revoked" }
             }
-            @if found.query.search.is_on() && cx.view() == View::Machines {
-                "; found " (found.n_found()) " of " (n_all)
-            }
+            @if let Some(n_found) = n_found { "; found " (n_found) " of " (n_all) }
         }
     }
 }

@@ -113,11 +113,15 @@ async fn death_of_irohs_actor_fails_the_node() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let server = serve(&node, "").await;
-        assert_eq!(get(&server, "/livez").await.status, 200);
+        for path in ["/livez", "/peers"] {
+            assert_eq!(get(&server, path).await.status, 200, "{path}");
+        }
         node.endpoint().address_lookup().unwrap().add(PanickingLookup);
         node.endpoint().connect(SecretKey::generate().public(), b"any").await.unwrap_err();
         assert_eq!(timeout(LIMIT, node.discovery().failed()).await.unwrap().task, "endpoint");
-        assert_eq!(get(&server, "/livez").await.status, 503);
+        for path in ["/livez", "/peers"] {
+            assert_eq!(get(&server, path).await.status, 503, "{path}");
+        }
     })
     .await;
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::{N_ROWS, POLL, Stage};
+use super::{N_ROWS, Stage};
 use crate::{browser::Browser, nodes::Nodes};
 
 const NAMES: [&str; 6] = ["ash", "birch", "cedar", "elm", "oak", "rowan"];
@@ -48,19 +48,15 @@ async fn goes(browser: &Browser, nodes: &mut Nodes) -> Result<f64> {
 
 async fn pauses(browser: &Browser, nodes: &mut Nodes) -> Result<()> {
     browser.expect("it can be paused", "(document.querySelector('#pause').click(), true)").await?;
-    let pressed = "document.querySelector('#pause').getAttribute('aria-pressed')";
-    browser.expect("it is paused", &format!("{pressed} === 'true'")).await?;
+    let label = "document.querySelector('#pause').innerText";
+    browser.expect("it is paused", &format!("{label} === 'resume'")).await?;
     nodes.start("zelkova")?;
     let served = "(await (await fetch('/peers.json')).json()).peers.length === 7";
     browser.until("the node knows it", served).await?;
-    browser.expect("it asks again", POLL).await?;
-    browser
-        .expect(
-            "but not the node",
-            &format!("{N_ROWS} === 6 && !document.querySelector('.htmx-request')"),
-        )
-        .await?;
+    let has_aged = "parseInt(document.querySelector('#age').innerText) >= 3";
+    browser.until("two polls were due", has_aged).await?;
+    browser.expect("the table is unchanged", &format!("{N_ROWS} === 6")).await?;
     browser.expect("it can go on", "(document.querySelector('#pause').click(), true)").await?;
     browser.until("it shows all again", &format!("{N_ROWS} === 7")).await?;
-    browser.expect("it isn't paused", &format!("{pressed} === 'false'")).await
+    browser.expect("it isn't paused", &format!("{label} === 'pause'")).await
 }

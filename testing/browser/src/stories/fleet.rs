@@ -1,12 +1,14 @@
 //! A network with a roster and services, in which several things are broken at once.
 
+mod searches;
+
 use std::{fs::File, net::TcpListener, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use id_harness::{Program, Watchdog};
 use tempfile::TempDir;
 
-use super::{N_ROWS, Stage, all};
+use super::{N_ROWS, Stage, all, stale};
 use crate::browser::{Browser, Window};
 
 /// Each machine's name, tags and services. The first is the operator, and the last is revoked.
@@ -89,10 +91,21 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     fleet.cli("cellar", &["revoke", "stolen", "--yes"])?;
     fleet.cli("web-1", &["drain", "api"])?;
     let invitation = fleet.cli("cellar", &["invite", "--name", "web-4", "--expires", "100m"])?;
+    let id = fleet.nodes[6].value("node id")?;
+    browser.open(&format!("{url}/node/{id}")).await?;
+    stale::check_pause(browser).await?;
     fleet.nodes[6].kill();
+    let is_lost = "document.title === '✕ cache lost · cellar' \
+        && !/\\b(up|now)\\b/.test([...document.querySelectorAll('#details dl')].slice(0, 2).map((it) => it.innerText).join())";
+    browser.until("a machine's page shows its crash", is_lost).await?;
+    fits_a_phone(browser).await?;
+    all::look(browser, stage.axe.as_ref().context("--axe is missing")?).await?;
+    browser.picture_all("machine").await?;
+    browser.open(&url).await?;
     let is_broken = format!(
         "{N_ROWS} === 11 && {HEALTH}.replace(/\\s+/g, ' ') === '1 machine missing: cache (lost). \
-         3 services degraded: ○ redis 2/3 up, ✕ web 3/4 up, ◐ api 2/3 up.'"
+         3 services degraded: ○ redis 2/3 up, ✕ web 3/4 up (failing on web-2), \
+         ◐ api 2/3 up (draining on web-1).'"
     );
     browser.until("the first line names all trouble", &is_broken).await?;
     browser.resize(Window::Narrow).await?;
@@ -130,6 +143,8 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
         all::look(browser, stage.axe.as_ref().context("--axe is missing")?).await.context(view)?;
         browser.picture_all(view).await?;
     }
+    let redis = fleet.backends.iter().find(|it| it.0 == ("cache", "redis")).context("no redis")?;
+    searches::check(browser, &url, redis.1.local_addr()?.port(), &id).await?;
     browser.leave().await?;
     Ok(format!("three views show all trouble; a dead backend was seen after {failed:.1?}"))
 }

@@ -74,6 +74,7 @@ async fn looks_harmless(stage: &Stage) -> Result<()> {
     browser.expect("there is no picture", "document.images.length === 0").await?;
     let attributes = "[...document.querySelectorAll('tbody *')].every((one) => [...one.attributes]\
         .every(({ name, value }) => ['class', 'role', 'scope', 'type', 'aria-label'].includes(name) \
+        || name === 'id' && /^n-[0-9a-f]{64}$/.test(value) \
         || name === 'href' && /^[/]peers[/]node[/][0-9a-f]{64}$/.test(value)))";
     browser.expect("nobody brought an attribute", attributes).await?;
     let inside = "[...document.querySelectorAll('tbody tr')].every((row) => [...row.children].every((cell) => \

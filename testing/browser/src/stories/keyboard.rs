@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{POLL, Stage};
+use super::{Stage, UPDATE};
 use crate::{
     browser::{Browser, Key},
     crowd::Crowd,
@@ -95,12 +95,10 @@ async fn check_copying(browser: &Browser, url: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the focus stays on the same row when a refresh replaces the table's elements.
+/// Checks that the focus stays on the same row during an update.
 async fn check_focus_after_refresh(browser: &Browser) -> Result<()> {
     let before: String = browser.ask(FOCUSED).await?;
-    browser.ask::<bool>("(window.old = document.activeElement, true)").await?;
-    browser.ask::<bool>(POLL).await?;
-    browser.until("the table is another", "!window.old.isConnected").await?;
+    browser.expect("the page is updated", UPDATE).await?;
     let after: String = browser.ask(FOCUSED).await?;
     ensure!(before.starts_with("copy node id ") && before == after, "{before:?}, then {after:?}");
     Ok(())
@@ -114,7 +112,9 @@ async fn check_details_page(browser: &Browser) -> Result<()> {
     browser.until("the machine's page is shown", is_loaded).await?;
     browser.ask::<bool>("([...document.querySelectorAll('.copy')].pop().focus(), true)").await?;
     browser.press(Key::Enter).await?;
-    browser.until("it is copied", "!!document.querySelector('#news').textContent").await?;
+    browser
+        .until("it is copied", "document.querySelector('#news').textContent.startsWith('copied')")
+        .await?;
     let copied: String = browser.ask("await navigator.clipboard.readText()").await?;
     let shown: String =
         browser.ask("[...document.querySelectorAll('code')].pop().textContent").await?;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::{N_ROWS, POLL, Stage, all};
+use super::{N_ROWS, Stage, UPDATE, all, search};
 use crate::{
     browser::{Browser, Window},
     nodes::Nodes,
@@ -19,9 +19,6 @@ const NODES: [(&str, &[&str]); 6] = [
 ];
 
 const N_GONE: &str = "document.querySelectorAll('#gone tbody tr').length";
-/// Clicks a heading of the next table, at the first moment at which a reader could.
-const SORT_NEXT_TABLE: &str = "addEventListener('htmx:after:swap', () => \
-    setTimeout(() => document.querySelector('#to-node').click()), { once: true });";
 
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let (browser, mut nodes) = (&stage.browser, Nodes::new(&stage.node)?);
@@ -76,13 +73,11 @@ async fn finds(browser: &Browser) -> Result<()> {
 
 /// Whatever is done with the page afterwards.
 async fn stays_found(browser: &Browser) -> Result<()> {
-    browser.ask::<bool>("(window.old = document.querySelector('#peers'), true)").await?;
-    browser.ask::<bool>(POLL).await?;
-    browser.until("the table is another", "!window.old.isConnected").await?;
+    browser.run("window.old = true").await?;
+    browser.expect("the page is updated", UPDATE).await?;
     browser.expect("the same are found", &is_found()).await?;
 
-    browser.run(SORT_NEXT_TABLE).await?;
-    browser.ask::<bool>(POLL).await?;
+    browser.run("document.querySelector('#to-node').click()").await?;
     let url = "location.search === '?q=role%3Ddb&sort=node'";
     browser.until("the address says how it is sorted", url).await?;
     browser.expect("sorting didn't load the whole page", "'old' in window").await?;
@@ -100,10 +95,4 @@ fn is_found() -> String {
         "{N_ROWS} === 1 && {N_GONE} === 1 && document.querySelector('#q').value === 'role=db' && \
          document.querySelector('#summary').textContent.endsWith('found 2 of 6')"
     )
-}
-
-/// Types it in place of what is in the box.
-async fn search(browser: &Browser, text: &str) -> Result<()> {
-    browser.ask::<bool>("(document.querySelector('#q').select(), true)").await?;
-    browser.write(text).await
 }

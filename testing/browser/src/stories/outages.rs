@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 
-use super::{N_ROWS, POLL, Stage};
+use super::{N_ROWS, Stage, stale::is_stale};
 use crate::{browser::Browser, nginx::Nginx, nodes::Nodes};
 
 const IS_SILENT: &str = "document.body.classList.contains('silent')";
@@ -46,16 +46,11 @@ async fn check_back_button(browser: &Browser) -> Result<()> {
 
 /// Checks that the proxy's error page changes neither the table nor the address.
 async fn check_error_responses(browser: &Browser) -> Result<()> {
-    browser.ask::<bool>(POLL).await?;
-    browser.until("an error response is reported", IS_SILENT).await?;
-    browser
-        .run(
-            "addEventListener('htmx:finally:request', ({ target }) => \
-        { if (target.id === 'to-node') window.hasFailed = true; });",
-        )
-        .await?;
+    browser.until("an error response is reported", &is_stale("no response")).await?;
     browser.ask::<bool>(SORT).await?;
-    browser.until("the link has failed", "window.hasFailed === true").await?;
+    let has_failed = "performance.getEntriesByType('resource')\
+        .some((it) => it.name.includes('sort=node') && it.responseStatus === 502)";
+    browser.until("the link has failed", has_failed).await?;
     let is_kept = format!("{IS_SILENT} && {N_ROWS} === 1 && location.search === ''");
     browser.expect("the last table stays", &is_kept).await
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::{N_ROWS, Stage};
+use super::{N_ROWS, Stage, stale::HAS_GREEN};
 use crate::{
     browser::{Browser, Scripts, Window},
     crowd::Crowd,
@@ -21,7 +21,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
 
 async fn look(browser: &Browser, url: &str) -> Result<()> {
     browser.open(url).await?;
-    browser.expect("no script has run", "typeof htmx === 'undefined'").await?;
+    browser.expect("no script has run", "!document.body.classList.contains('live')").await?;
     browser.expect("all are there", &format!("{N_ROWS} === 6")).await?;
     browser
         .expect(
@@ -38,6 +38,10 @@ async fn look(browser: &Browser, url: &str) -> Result<()> {
         browser.expect("nothing is beyond the edge", fits).await?;
     }
     browser.resize(Window::Wide).await?;
+    browser.open(url).await?;
+    browser.expect("a new page is green", HAS_GREEN).await?;
+    browser.run("document.getAnimations().forEach((it) => (it.currentTime = 10_000))").await?;
+    browser.expect("ten seconds later it is not", &format!("!{HAS_GREEN}")).await?;
     let link: String = browser.ask("document.querySelector('#to-node').href").await?;
     browser.open(&link).await?;
     let sorted = "document.querySelector('th.node').getAttribute('aria-sort') === 'ascending'";

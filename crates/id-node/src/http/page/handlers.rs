@@ -6,11 +6,12 @@ use std::{
     time::Instant,
 };
 
-use super::{Context, Members, Services, full, query::Query};
+use super::{Context, Members, Services, doubts, full, query::Query};
 use crate::http::{
     ServerState,
     documents::{listing_of, respond_with_page},
     expectation::Expectation,
+    unavailable,
 };
 use axum::{
     extract::{Path, RawQuery, State},
@@ -18,8 +19,9 @@ use axum::{
         HeaderName, HeaderValue, StatusCode,
         header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE},
     },
-    response::{IntoResponse, Response},
+    response::{IntoResponse, Redirect, Response},
 };
+use id_discovery::StandingState;
 use maud::Html;
 
 /// The page's content security policy: same-origin resources only, nothing inline.
@@ -29,7 +31,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 /// Reports the render time to a browser's developer tools.
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// Serves the whole page.
+/// Serves a view.
 pub(in crate::http) async fn whole(
     State(node): State<Arc<ServerState>>,
     RawQuery(query): RawQuery,
@@ -37,29 +39,24 @@ pub(in crate::http) async fn whole(
     render_page(&node, Query::read(&query.unwrap_or_default()), |_, cx| full(cx)).await
 }
 
-/// Serves the polled fragment, or no content if the page already shows this version.
-pub(in crate::http) async fn part(
-    State(node): State<Arc<ServerState>>,
-    RawQuery(query): RawQuery,
-) -> Response {
-    let query = Query::read(&query.unwrap_or_default());
-    if query.version.as_ref().is_some_and(|it| *it == version(&node)) {
-        return StatusCode::NO_CONTENT.into_response();
-    }
-    render_page(&node, query, |_, cx| super::part(cx)).await
+/// Redirects the page's path with a final slash.
+pub(in crate::http) async fn without_slash(RawQuery(query): RawQuery) -> Redirect {
+    Redirect::temporary(&Query::read(&query.unwrap_or_default()).url())
 }
 
 /// Serves the page of one machine.
 pub(in crate::http) async fn details(
     State(node): State<Arc<ServerState>>,
     Path(id): Path<String>,
+    RawQuery(query): RawQuery,
 ) -> Response {
     /// Origin: a guess; half a screen.
     const N_EVENTS: usize = 20;
     let Ok(id) = id.parse::<id_proto::iroh_base::PublicKey>().map(|id| id.to_string()) else {
         return (StatusCode::NOT_FOUND, "invalid node id\n").into_response();
     };
-    render_page(&node, Query::default(), move |node, cx| {
+    let version = Query::read(&query.unwrap_or_default()).version;
+    render_page(&node, Query { version, ..Query::default() }, move |node, cx| {
         super::details::page(cx, &id, &node.journal.events_of(&id, N_EVENTS))
     })
     .await
@@ -87,12 +84,20 @@ fn version(node: &ServerState) -> String {
     format!("{events}-{own}-{roster}-{standing}-{lacks_hub}{lacks_dht}-{}", step / AGE_STEP_SECS)
 }
 
+/// Responds with a page, or with no content if the query names its current version. Either tells the
+/// script that the page is current, which only a node whose main loop responds can know.
 async fn render_page(
     node: &Arc<ServerState>,
     query: Query,
     render: impl FnOnce(&ServerState, &Context<'_>) -> Html + Send + 'static,
 ) -> Response {
     let started = Instant::now();
+    if !node.is_fixed && !node.is_alive().await {
+        return unavailable("the node is unresponsive\n".to_owned());
+    }
+    if query.version.as_ref().is_some_and(|it| *it == version(node)) {
+        return StatusCode::NO_CONTENT.into_response();
+    }
     let mut response = respond_with_page(node, move |node| {
         // Read first, so that a change during the rendering causes another.
         let version = version(node);
@@ -104,6 +109,15 @@ async fn render_page(
         let mut document = listing_of(node, &view);
         let absent = expectation.absent(&view, document.gone().iter().chain(&document.former));
         document.gone.get_or_insert_default().extend(absent);
+        let standing = responder.standing();
+        doubts::doubt_suspects(&mut document);
+        let lacks_peers = matches!(
+            standing.state,
+            StandingState::Joining | StandingState::Isolated | StandingState::Revoked
+        );
+        if view.isolated && lacks_peers && !node.is_fixed {
+            doubts::doubt_all(&mut document);
+        }
         let own = &responder.me.to_string();
         let hub_advice = responder.hub_fault();
         let cx = Context {
@@ -112,7 +126,8 @@ async fn render_page(
             members: members.as_ref(),
             expectation,
             is_dht_silent: responder.channels.is_dht_silent(),
-            standing: &responder.standing(),
+            standing: &standing,
+            is_cut_off: doubts::is_cut_off(&document, expectation, standing.state),
             hub_advice: hub_advice.as_deref(),
             own,
             query: &query,
@@ -149,15 +164,9 @@ pub(super) static STYLE: LazyLock<Asset> = LazyLock::new(|| {
     Asset::new("peers", "css", "text/css; charset=utf-8", include_bytes!("static/peers.css"))
 });
 
-/// The script for copying ids, pausing, announcing changes and keeping the focus.
+/// The script that updates the page, shows its age, and copies ids.
 pub(super) static SCRIPT: LazyLock<Asset> =
     LazyLock::new(|| Asset::new("peers", "js", JAVASCRIPT, include_bytes!("static/peers.js")));
-
-/// <https://htmx.org> 4.0.2 (0BSD), which polls the table: the unmodified `dist/htmx.min.js` of
-/// its npm package.
-pub(super) static HTMX: LazyLock<Asset> = LazyLock::new(|| {
-    Asset::new("htmx", "js", JAVASCRIPT, include_bytes!("static/htmx-4.0.2.min.js"))
-});
 
 /// The favicon.
 pub(super) static ICON: LazyLock<Asset> =
@@ -186,7 +195,7 @@ impl fmt::Display for Asset {
 
 /// Returns the asset with this file name.
 pub(super) fn find(name: &str) -> Option<&'static Asset> {
-    let all: [&'static Asset; 4] = [&STYLE, &SCRIPT, &HTMX, &ICON];
+    let all: [&'static Asset; 3] = [&STYLE, &SCRIPT, &ICON];
     all.into_iter().find(|asset| asset.to_string() == name)
 }
 
@@ -198,22 +207,6 @@ mod tests {
     fn policy_forbids_inline_and_foreign_resources() {
         assert!(!POLICY.contains("unsafe") && !POLICY.contains("http") && !POLICY.contains('*'));
         assert!(POLICY.starts_with("default-src 'none'"));
-    }
-}
-
-#[cfg(test)]
-mod assets_tests {
-    use sha2::{Digest, Sha256};
-
-    use super::*;
-
-    #[test]
-    fn htmx_matches_upstream_hash() {
-        // `sha256sum dist/htmx.min.js` of npm's htmx.org 4.0.2.
-        const RELEASED: &str = "fd25ba3fe5e44768756f23862a6daa4f928192199a121e825e882e719bc8aabd";
-        let hash = Sha256::digest(HTMX.bytes);
-        let hex: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, RELEASED);
     }
 
     #[test]

@@ -2,28 +2,26 @@
 
 use id_discovery::{Standing, StandingState};
 use id_proto::services::Health;
-use id_render::sanitize;
+use id_render::{Row, sanitize};
 use maud::{Html, html};
 
 use super::{
     Context,
     machine::{GONE, Kind, Machine},
+    own_name,
     query::View,
     rows,
-    services::{Service, mark},
+    services::{Instance, OUT_OF_REACH, Service, mark},
 };
 
 /// Machines and services that are named; the rest is counted. Origin: a line of 1,280 pixels.
 const N_NAMED: usize = 5;
-const OUT_OF_REACH: &str = "out of reach";
 
 /// What is not well.
 #[derive(Debug)]
 pub(super) struct Trouble<'a> {
     /// This node's standing, unless it is a member or rightly alone.
     standing: Option<&'a Standing>,
-    /// Whether this node cannot tell if its peers are up.
-    is_cut_off: bool,
     /// How to get a working hub. A node that is cut off reaches none, and says that instead.
     hub_advice: Option<&'a str>,
     /// Whether the node lists no peer, and the DHT, which might name one, does not respond.
@@ -38,22 +36,17 @@ pub(super) struct Trouble<'a> {
 
 impl<'a> Trouble<'a> {
     pub(super) fn of(cx: &Context<'a>) -> Self {
-        let Context { document, expectation, .. } = *cx;
-        let silent = document.peers.iter().filter(|it| !it.is_up());
-        let missing = document.gone().iter().chain(silent).filter(|it| expectation.is_fault(it));
+        let Context { document, is_cut_off, .. } = *cx;
+        let missing = document.gone().iter().chain(&document.peers).filter(|it| cx.is_missing(it));
         let (up, services): (Vec<_>, _) =
             cx.services.all().iter().partition(|it| it.worst() == Health::Up);
         let is_well = matches!(cx.standing.state, StandingState::Member | StandingState::Alone);
         let mut machines: Vec<_> = missing.map(Machine::of).collect();
-        let is_cut_off =
-            matches!(cx.standing.state, StandingState::Isolated | StandingState::Revoked)
-                || machines.iter().any(|it| it.kind == Kind::OutOfReach);
         if is_cut_off {
             machines.sort_by(|a, b| a.label().cmp(b.label()));
         }
         Self {
             standing: (!is_well).then_some(cx.standing),
-            is_cut_off,
             hub_advice: cx.hub_advice.filter(|_| !is_cut_off),
             lacks_dht: cx.is_dht_silent && document.peers.len() <= 1,
             machines,
@@ -71,14 +64,16 @@ impl<'a> Trouble<'a> {
             || self.services.iter().any(|it| it.worst() != Health::Draining)
     }
 
+    /// Returns a service that is down only because this node remembers a host that it does not miss,
+    /// and that host.
+    fn abandoned(&self, cx: &Context<'_>) -> Option<(&'a Service<'a>, &'a Row)> {
+        let mut hosts = self.services.iter().map(|it| (*it, it.instances()[0].host));
+        hosts.find(|(_, it)| !cx.services.missed_on(&it.node_id).is_empty() && !cx.is_missing(it))
+    }
+
     pub(super) fn render(&self, cx: &Context<'_>) -> Html {
-        let Self { standing, is_cut_off, hub_advice, lacks_dht, machines, services, refusing } =
-            self;
-        let verdict = |service: &Service<'_>| match service.is_down() {
-            _ if *is_cut_off && service.has_unreachable() => OUT_OF_REACH,
-            true => "down",
-            false => "degraded",
-        };
+        let Self { standing, hub_advice, lacks_dht, machines, services, refusing } = self;
+        let is_cut_off = cx.is_cut_off;
         let is_well = standing.is_none()
             && hub_advice.is_none()
             && machines.is_empty()
@@ -88,7 +83,7 @@ impl<'a> Trouble<'a> {
         let n_unchecked = cx.services.all().iter().filter(|it| it.has_unchecked()).count();
         let n_up = cx.document.presence_counts().up;
         html! {
-            div #health .fault[self.is_fault()] .well[is_well] .cut-off[*is_cut_off] {
+            div #health .fault[self.is_fault()] .well[is_well] .cut-off[is_cut_off] {
                 @if is_well {
                     p {
                         strong { "All is well:" } " " (count(n_up, "machine"))
@@ -112,16 +107,16 @@ impl<'a> Trouble<'a> {
                     }
                 }
                 @if !machines.is_empty() {
-                    p.unknown[*is_cut_off] {
-                        strong { (count(machines.len(), "machine")) " " (if *is_cut_off { OUT_OF_REACH } else { "missing" }) ":" }
+                    p #missing.unknown[is_cut_off] {
+                        strong { (count(machines.len(), "machine")) " " (if is_cut_off { OUT_OF_REACH } else { "missing" }) ":" }
                         @for (i, machine) in machines.iter().take(N_NAMED).enumerate() {
                             @if i > 0 { "," } " "
-                            a #{ "missing-" (i) } href=(rows::details_url(machine.node_id)) { bdi { (machine.label()) } }
+                            a #{ "missing-" (machine.node_id) } href=(rows::details_url(machine.node_id)) { bdi { (machine.label()) } }
                             @if machine.kind != Kind::OutOfReach { " (" (machine.status) ")" }
                         }
                         (rest(machines.len())) ". "
                         // `forget` leaves a member on the roster, where it still counts as missing.
-                        @if let Some(member) = machines.iter().find(|it| it.status == GONE) {
+                        @if let Some(member) = machines.iter().find(|it| it.status == GONE || it.kind == Kind::Left) {
                             "If " bdi { (member.label()) } " is gone for good, "
                             code { "id-cli revoke " (cx.argument(member.node_id)) } " on an operator removes it. "
                         }
@@ -131,7 +126,13 @@ impl<'a> Trouble<'a> {
                     p #hubs { strong { "No hub relays for this node:" } " " (with_code(advice)) ". " }
                 }
                 @for word in ["down", "degraded", OUT_OF_REACH] {
-                    (group(word, &services.iter().copied().filter(|it| verdict(it) == word).collect::<Vec<_>>()))
+                    (group(word, &services.iter().copied().filter(|it| it.verdict(is_cut_off) == Some(word)).collect::<Vec<_>>()))
+                }
+                @if let Some((service, host)) = self.abandoned(cx) {
+                    p #abandoned {
+                        "If " (service.name) " is no longer needed, "
+                        code { "id-cli forget " (cx.argument(&host.node_id)) } " on " bdi { (own_name(cx)) } " clears it. "
+                    }
                 }
                 @for service in refusing.iter().take(N_NAMED) {
                     p.unknown {
@@ -152,10 +153,27 @@ fn group(word: &str, services: &[&Service<'_>]) -> Html {
                 @for (i, service) in services.iter().take(N_NAMED).enumerate() {
                     @if i > 0 { "," } " "
                     (mark(service.worst(), false, &html! { (service.name) " " (service.n_up()) "/" (service.n_all()) " up" }))
+                    (culprits(service))
                     @if let Some(error) = service.error() { " (here: " bdi { (error) } ")" }
                 }
                 (rest(services.len())) ". "
             }
+        }
+    }
+}
+
+/// Names the first host on which a service fails or drains. Hosts that are gone are named as missing,
+/// and this machine comes with its error.
+fn culprits(service: &Service<'_>) -> Html {
+    let is_named = |it: &&Instance<'_>| {
+        matches!(it.health, Health::Failing | Health::Draining) && !it.has_error()
+    };
+    let mut named = service.instances().iter().filter(is_named);
+    html! {
+        @if let Some(first) = named.next() {
+            " (" (first.word()) " on " (rows::name_link(&first.host.node_id, first.name()))
+            @if let n @ 1.. = named.filter(|it| it.health == first.health).count() { " and " (n) " more" }
+            ")"
         }
     }
 }

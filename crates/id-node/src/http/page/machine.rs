@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use id_proto::{PeerState, services::Offer};
 use id_render::{Row, sanitize, text::short_id};
 
+use super::Context;
+
 /// The status of a member that is not up, if the node does not know whether it is lost or has left.
 pub(super) const GONE: &str = "gone";
 
@@ -24,8 +26,6 @@ pub(super) struct Machine<'a> {
     pub(super) services: Vec<(Offer, bool)>,
     pub(super) blob_count: Option<u64>,
     pub(super) version: Option<Cow<'a, str>>,
-    /// All tags, for the search.
-    pub(super) tags: Option<String>,
     /// The tags that a row shows.
     pub(super) tags_summary: Option<String>,
     /// All announced addresses, with ports.
@@ -57,11 +57,18 @@ impl<'a> Machine<'a> {
             is_hub: peer.is_hub(),
             services: services_of(peer),
             version: peer.shown_version().map(sanitize::text),
-            tags: peer.tags_text().as_deref().map(sanitized),
             tags_summary: peer.tags_summary().as_deref().map(sanitized),
             blob_count: peer.shown_blob_count(),
             addrs: peer.addrs.as_deref().unwrap_or_default(),
         }
+    }
+
+    /// Like [`Self::of`], and adds the services that are down because this host has departed.
+    pub(super) fn with_services(cx: &Context<'_>, peer: &'a Row) -> Self {
+        let mut machine = Self::of(peer);
+        let missed = cx.services.missed_on(&peer.node_id).iter();
+        machine.services.extend(missed.map(|it| (it.clone(), false)));
+        machine
     }
 
     /// Returns the name, or else the short id.
@@ -104,6 +111,11 @@ pub(super) fn services_of(peer: &Row) -> Vec<(Offer, bool)> {
 /// Returns the sanitized name, or `None` if it is blank.
 pub(super) fn name(name: Option<&str>) -> Option<Cow<'_, str>> {
     name.filter(|name| !name.trim().is_empty()).map(sanitize::text)
+}
+
+/// Returns a version without its `+commit` suffix, which only the machine's own page shows.
+pub(super) fn release(version: &str) -> &str {
+    version.split_once('+').map_or(version, |it| it.0)
 }
 
 fn sanitized(text: &str) -> String {

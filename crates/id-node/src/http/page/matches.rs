@@ -3,9 +3,7 @@
 use id_proto::{PeerState, services::Health};
 use id_render::Row;
 
-use super::{
-    Context, MAX_ROWS, duplicates::NameCounts, machine::Machine, order::Sort, query::Query,
-};
+use super::{Context, MAX_ROWS, duplicates::NameCounts, order::Sort, query::Query, subjects};
 use crate::http::expectation::Expectation;
 
 /// Number of gone peers shown by default. Origin: a guess; half a screen.
@@ -15,7 +13,10 @@ const N_GONE: usize = 10;
 #[derive(Debug)]
 pub(super) struct Matches<'a> {
     present: Vec<&'a Row>,
+    /// The gone peers that are shown.
     gone: Vec<&'a Row>,
+    /// The number of matching gone peers.
+    n_gone: usize,
     /// Whether the gone peers precede the live ones. Those that have left yield to a failing host.
     pub(super) is_gone_first: bool,
     /// The number of gone peers that are shown by default.
@@ -30,27 +31,24 @@ impl<'a> Matches<'a> {
     /// Filters and sorts the peers.
     pub(super) fn of(cx: &Context<'a>) -> Self {
         let Context { document, query, .. } = cx;
-        let finds = |machine: Machine<'_>| {
-            query.search.finds(&machine, cx.members.map(|it| it.kind(machine.node_id)))
-        };
+        let finds = |peer: &&'a Row| query.search.finds(|| subjects::machine(cx, peer));
         let is_all = !query.search.is_on();
-        let present = document.peers.iter();
-        let present = present.filter(|peer| is_all || finds(Machine::of(peer)));
-        let mut present = query.sort.sorted(present);
+        let mut present = query.sort.sorted(document.peers.iter().filter(finds));
         let is_failing = |peer: &Row| peer.services().iter().any(|it| it.health == Health::Failing);
         // A phone's first screen has only a few rows.
         if query.sort == Sort::default() {
             present.sort_by_cached_key(|peer| !is_failing(peer));
         }
-        let gone = document.gone().iter();
-        let mut gone: Vec<_> = gone.filter(|peer| is_all || finds(Machine::of(peer))).collect();
-        // Graceful departures and churn are least interesting, and come last. The times at which
+        let mut gone: Vec<_> = document.gone().iter().filter(finds).collect();
+        // If there are too many, graceful departures and churn are omitted first. The times at which
         // peers went out of reach differ only by chance.
         let age = |it: &Row| match it.state() {
             Some(PeerState::OutOfReach) => 0.0,
             _ => it.gone_secs.unwrap_or_default(),
         };
-        let rank = |it: &Row| (it.churn.is_some(), it.state() == Some(PeerState::Left));
+        let is_churn =
+            |it: &Row| it.churn.is_some() && cx.services.missed_on(&it.node_id).is_empty();
+        let rank = |it: &Row| (is_churn(it), it.state() == Some(PeerState::Left));
         gone.sort_by(|a, b| {
             let by_state = rank(a).cmp(&rank(b));
             by_state.then(age(a).total_cmp(&age(b))).then_with(|| a.name.cmp(&b.name))
@@ -58,15 +56,21 @@ impl<'a> Matches<'a> {
         // Strangers and ephemeral members that have come and gone are only counted, unless the
         // reader asks for them.
         let are_strangers = is_all && matches!(cx.expectation, Expectation::Public);
-        let n_named = gone.iter().filter(|it| !is_all || it.churn.is_none()).count();
+        let n_named = gone.iter().filter(|it| !is_all || !is_churn(it)).count();
         let gone_limit = if are_strangers { 0 } else { n_named.min(N_GONE) };
         let is_gone_first = !are_strangers
             && (gone.first().is_some_and(|it| it.is_missing())
                 || !present.first().is_some_and(|it| is_failing(it)));
+        let n_gone = gone.len();
+        gone.truncate(if query.all_gone { n_gone } else { gone_limit });
+        let mut gone = query.sort.sorted(gone);
+        if query.sort == Sort::default() {
+            gone.sort_by_key(|it| !it.is_missing());
+        }
         let page = query.page.min(present.len().saturating_sub(1) / MAX_ROWS);
         let names = NameCounts::of(&document.peers);
         let query = Query { page, ..(*query).clone() };
-        Self { present, gone, is_gone_first, gone_limit, names, query }
+        Self { present, gone, n_gone, is_gone_first, gone_limit, names, query }
     }
 
     /// Returns the number of matches on all pages.
@@ -79,7 +83,7 @@ impl<'a> Matches<'a> {
     }
 
     pub(super) fn n_gone(&self) -> usize {
-        self.gone.len()
+        self.n_gone
     }
 
     /// Returns the live peers on this page.
@@ -87,10 +91,9 @@ impl<'a> Matches<'a> {
         &self.present[self.first()..self.end()]
     }
 
-    /// Returns the gone peers to show: lost ones before those that left, most recent first.
+    /// Returns the gone peers to show.
     pub(super) fn gone(&self) -> &[&'a Row] {
-        let n = if self.query.all_gone { self.n_gone() } else { self.gone_limit };
-        &self.gone[..n.min(self.n_gone())]
+        &self.gone
     }
 
     /// Returns whether the default view omits some gone peers.

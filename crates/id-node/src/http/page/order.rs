@@ -5,7 +5,7 @@ use std::{cmp::Ordering, fmt, net::IpAddr, str::FromStr};
 use id_proto::services::Health;
 use id_render::Row;
 
-use super::machine::name;
+use super::machine::{name, release};
 
 /// Width to which numbers in names are padded for comparison. Origin: a date has 8 digits, a Unix
 /// time 10.
@@ -93,14 +93,17 @@ impl Column {
             Self::Status if peer.is_up() => Some(Key::Text(String::new())),
             Self::Status => Some(Key::Text(peer.presence().into_owned())),
             Self::Seen if peer.is_up() => Some(Key::Number(0.0)),
-            Self::Seen => peer.age_secs.map(Key::Number),
+            Self::Seen => {
+                let secs = [peer.silent_secs.or(peer.age_secs), peer.gone_secs];
+                secs.into_iter().flatten().reduce(f64::max).map(Key::Number)
+            }
             // Machines with a service that is not up sort first.
             Self::Services => peer
                 .services()
                 .first()
                 .map(|worst| Key::Text(format!("{} {}", worst.health == Health::Up, worst.name))),
-            Self::Version => peer.shown_version().map(natural),
-            Self::Tags => peer.tags_text().map(Key::Text),
+            Self::Version => peer.shown_version().map(release).map(natural),
+            Self::Tags => peer.tags_summary().map(Key::Text),
             Self::Node => Some(Key::Text(peer.node_id.clone())),
             Self::Blobs => peer.blob_count.map(|n_blobs| Key::Number(n_blobs as f64)),
             Self::Path => peer.path.map(|path| Key::Text(path.as_str().to_owned())),
@@ -139,12 +142,16 @@ impl Sort {
         Self { column, direction }
     }
 
-    /// Sorts the peers. Unknown values come last in both directions; the node id breaks ties.
+    /// Sorts the peers. Unknown values come last in both directions; the name breaks ties, and
+    /// then the node id.
     pub(super) fn sorted<'a>(self, peers: impl IntoIterator<Item = &'a Row>) -> Vec<&'a Row> {
-        let keyed = peers.into_iter().map(|peer| (self.column.key(peer), peer));
-        let mut keyed: Vec<(Option<Key>, &Row)> = keyed.collect();
+        let by_name = Self::default();
+        let keys = |peer: &Row| (self.column.key(peer), by_name.column.key(peer));
+        let mut keyed: Vec<_> = peers.into_iter().map(|peer| (keys(peer), peer)).collect();
         keyed.sort_by(|(a, peer), (b, other)| {
-            self.known_first(a.as_ref(), b.as_ref()).then_with(|| peer.node_id.cmp(&other.node_id))
+            self.known_first(a.0.as_ref(), b.0.as_ref())
+                .then_with(|| by_name.known_first(a.1.as_ref(), b.1.as_ref()))
+                .then_with(|| peer.node_id.cmp(&other.node_id))
         });
         keyed.into_iter().map(|(_, peer)| peer).collect()
     }
@@ -259,6 +266,9 @@ mod tests {
         };
         assert_eq!(names(Sort::default()), ["ash", "Web-9", "web-10", " "]);
         assert_eq!(names(sort("-name")), ["web-10", "Web-9", "ash", " "]);
+        for tied in ["status", "-status", "version"] {
+            assert_eq!(names(sort(tied)), names(Sort::default()), "{tied}");
+        }
         assert_eq!(names(sort("address")), ["ash", "web-10", "Web-9", " "]);
     }
 }

@@ -1,6 +1,6 @@
 //! The page's query parameters.
 
-use super::{PART_PATH, PATH, order::Sort, search::Search};
+use super::{PATH, order::Sort, search::Search};
 
 /// The parsed query string. Unknown or invalid parameters are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -63,15 +63,7 @@ impl Query {
 
     /// Returns the page's URL for this query.
     pub(super) fn url(&self) -> String {
-        self.to_url(PATH, self.search.as_str())
-    }
-
-    /// Returns the polled fragment's URL. It omits the search, which htmx adds from the search box.
-    pub(super) fn part_url(&self) -> String {
-        self.to_url(PART_PATH, "")
-    }
-
-    fn to_url(&self, path: &str, search: &str) -> String {
+        let search = self.search.as_str();
         let mut query = form_urlencoded::Serializer::new(String::new());
         if self.view != View::default() {
             query.append_pair("view", self.view.as_str());
@@ -89,8 +81,8 @@ impl Query {
             query.append_pair("gone", "all");
         }
         match query.finish() {
-            query if query.is_empty() => path.to_owned(),
-            query => format!("{path}?{query}"),
+            query if query.is_empty() => PATH.to_owned(),
+            query => format!("{PATH}?{query}"),
         }
     }
 }
@@ -119,7 +111,6 @@ mod tests {
         let parsed = Query::read(query);
         assert_eq!(parsed.search.as_str(), "<b>& rôle=db");
         assert_eq!(parsed.url(), format!("/peers?{query}"));
-        assert_eq!(parsed.part_url(), "/peers/part?sort=-rtt&page=2&gone=all");
         assert_eq!(Query::default().url(), "/peers");
     }
 }

@@ -6,7 +6,7 @@ use maud::{Html, html};
 
 use super::{
     Context, DETAILS_PATH, MAX_ROWS,
-    machine::{self, Machine},
+    machine::{self, Kind, Machine},
     matches::Matches,
     order::Column,
     query::Query,
@@ -28,10 +28,10 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    pub(super) fn of(Context { document, .. }: &Context<'_>) -> Self {
+    pub(super) fn of(Context { document, services, .. }: &Context<'_>) -> Self {
         let all = || document.peers.iter().chain(document.gone());
         Self {
-            services: all().any(|it| !it.services().is_empty()),
+            services: !services.all().is_empty() || all().any(|it| !it.services().is_empty()),
             tags: all().any(|it| it.tags_summary().is_some()),
             blobs: document.peers.iter().any(|it| it.blob_count > Some(0)),
         }
@@ -93,9 +93,9 @@ pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -
 }
 
 /// Renders the table of gone peers, unless none matches.
-pub(super) fn gone(found: &Matches<'_>, columns: Columns) -> Html {
+pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> Html {
     let rows = found.gone().iter().map(|peer| {
-        let machine = Machine::of(peer);
+        let machine = Machine::with_services(cx, peer);
         let is_reused = found.names.get(machine.name.as_deref()) > 0;
         row(&machine, columns, false, is_reused.then_some("name reused"))
     });
@@ -140,13 +140,9 @@ pub(super) fn copy(node_id: &str) -> Html {
     html! { button.copy type="button" aria-label=(format_args!("copy node id {}", short_id(node_id))) {} }
 }
 
-/// Renders a link that htmx follows in place. It aborts earlier requests, whose responses could
-/// undo it.
-pub(super) fn link(to: &Query, id: &str, text: &str) -> Html {
-    let (url, part) = (to.url(), to.part_url());
-    html! {
-        a #{"to-" (id)} href=(url) hx-get=(part) hx-push-url=(url) hx-sync="#peers:replace" { (text) }
-    }
+/// Renders a link that the script follows in place, because its id starts with `to-`.
+fn link(to: &Query, id: &str, text: &str) -> Html {
+    html! { a #{"to-" (id)} href=(to.url()) { (text) } }
 }
 
 fn heading(query: &Query, column: Column) -> Html {
@@ -161,21 +157,20 @@ fn heading(query: &Query, column: Column) -> Html {
 
 /// Renders a machine. `warning` follows an ambiguous name.
 fn row(machine: &Machine<'_>, columns: Columns, is_own: bool, warning: Option<&str>) -> Html {
-    // Omit the `+commit` suffix, which the machine's own page shows.
-    let release = machine.version.as_deref().and_then(|it| it.split('+').next());
+    let release = machine.version.as_deref().map(machine::release);
     html! {
-        tr class=[is_own.then_some("own")] role="row" {
-            th scope="row" role="rowheader" {
+        tr #(row_id(machine.node_id)) class=[is_own.then_some("own")] role="row" {
+            th.name scope="row" role="rowheader" {
                 (name_link(machine.node_id, machine.name.as_deref()))
                 @if let Some(warning) = warning { " " mark { (warning) } }
                 @if is_own { " " small { "self" } }
                 @if machine.is_hub { " " small { "hub" } }
             }
-            td role="cell" { (machine.address.as_deref().unwrap_or(UNKNOWN)) }
+            td.address role="cell" { (machine.address.as_deref().unwrap_or(UNKNOWN)) }
             td.status.(machine.kind.as_str()) role="cell" { (machine.status) }
-            td role="cell" { (machine.seen) }
+            td role="cell" { (seen(machine)) }
             @if columns.services {
-                td.marks role="cell" {
+                td.marks.services role="cell" {
                     @for (offer, is_unchecked) in &machine.services { (mark(offer.health, *is_unchecked, &html! { (offer.name) })) " " }
                 }
             }
@@ -189,6 +184,20 @@ fn row(machine: &Machine<'_>, columns: Columns, is_own: bool, warning: Option<&s
             (id_cell(machine.node_id))
         }
     }
+}
+
+/// Renders the time since the last sign of life. On a stale page, the style sheet corrects it.
+pub(super) fn seen(machine: &Machine<'_>) -> Html {
+    html! {
+        @if machine.kind == Kind::Up { span.now { span { (machine.seen) } } }
+        @else if machine.seen == UNKNOWN { (UNKNOWN) }
+        @else { span.ago { (machine.seen) } }
+    }
+}
+
+/// Returns the id by which the script recognises a machine's row in an update.
+pub(super) fn row_id(node_id: &str) -> String {
+    format!("n-{node_id}")
 }
 
 pub(super) fn details_url(node_id: &str) -> String {

@@ -2,6 +2,8 @@ use id_render::{Row, samples};
 
 use super::*;
 
+mod finding;
+
 const OWN_ID: &str = "unlisted";
 
 fn context(document: &Document) -> Context<'_> {
@@ -19,6 +21,7 @@ fn context(document: &Document) -> Context<'_> {
         expectation: Expectation::Secret,
         is_dht_silent: false,
         standing: standing("member"),
+        is_cut_off: false,
         hub_advice: None,
         own: OWN_ID,
         query: parse(""),
@@ -65,7 +68,7 @@ fn count(html: &str, what: &str) -> usize {
 fn every_peer_has_a_row() {
     for (what, document) in samples::all() {
         let html = full(&context(&document)).into_string();
-        assert_eq!(count(&html, "<th scope=\"row\""), document.peers.len(), "{what}");
+        assert_eq!(count(&html, "scope=\"row\""), document.peers.len(), "{what}");
         for peer in &document.peers {
             let (id, rest) = peer.node_id.split_at(10);
             assert!(html.contains(&format!("<code>{id}<span>{rest}</span></code>")), "{what}");
@@ -102,7 +105,7 @@ fn gone_table_is_truncated_by_default() {
         .collect();
     let page = |query| {
         let context = Context { query: parse(query), ..context(&document) };
-        part(&context).into_string()
+        full(&context).into_string()
     };
     let few = page("");
     assert!(few.contains("gone-1.") && few.contains("gone-10.") && few.contains("all 40"), "{few}");
@@ -116,10 +119,10 @@ fn search_covers_all_pages() {
     let document = crowd(MAX_ROWS + 100);
     let id = &document.peers[MAX_ROWS + 50].node_id;
     let page =
-        |query: &str| part(&Context { query: parse(query), ..context(&document) }).into_string();
+        |query: &str| full(&Context { query: parse(query), ..context(&document) }).into_string();
     let html = page(&format!("q={id}&page=1"));
     assert!(html.contains("found 1 of 10100") && html.contains(&id[10..]), "{html}");
-    assert_eq!(count(&html, "<th scope=\"row\""), 1);
+    assert_eq!(count(&html, "scope=\"row\""), 1);
     let empty = page("q=lighthouse");
     assert!(empty.contains("found 0 of 10100") && empty.contains("No peers match"), "{empty}");
     assert!(!empty.contains("<tbody"), "{empty}");
@@ -132,7 +135,7 @@ fn search_is_escaped_and_kept_in_links() {
     let html = full(&Context { query: parse(query), ..context(&document) }).into_string();
     assert!(!html.contains("<script>"), "{html}");
     assert!(html.contains("value=\"&quot;&gt;&lt;script&gt;alert(1)&lt;/script&gt;\""), "{html}");
-    let html = part(&Context { query: parse("q=oak+up&sort=rtt"), ..context(&document) });
+    let html = full(&Context { query: parse("q=oak+up&sort=rtt"), ..context(&document) });
     let html = html.into_string();
     assert!(html.contains("href=\"/peers?q=oak+up&amp;sort=node\""), "{html}");
     assert!(html.contains("name=\"sort\" value=\"rtt\""), "the next search is sorted: {html}");
@@ -154,7 +157,7 @@ fn first_line_names_a_standing_that_is_not_well() {
     let document = crowd(2);
     for state in id_discovery::StandingState::ALL {
         let cx = Context { standing: standing(state.as_str()), ..context(&document) };
-        let html = part(&cx).into_string();
+        let html = full(&cx).into_string();
         let expected = match state.as_str() {
             "member" | "alone" => "All is well: 2 machines up.".to_owned(),
             state => format!("This node is {state}: &lt;a cause&gt;. "),
@@ -167,7 +170,7 @@ fn first_line_names_a_standing_that_is_not_well() {
 fn all_is_not_well_without_a_working_hub() {
     let document = crowd(2);
     let cx = Context { hub_advice: Some("open the port of <hub>"), ..context(&document) };
-    let html = part(&cx).into_string();
+    let html = full(&cx).into_string();
     assert_eq!(health(&html), "No hub relays for this node: open the port of &lt;hub&gt;. ");
     assert!(html.contains("<title>✕"));
 }
@@ -186,13 +189,13 @@ fn services_are_counted_with_those_of_missing_hosts() {
     let services = &Services::of(&document);
     let page = |query| {
         let cx = Context { services, query: parse(query), ..context(&document) };
-        part(&cx).into_string()
+        full(&cx).into_string()
     };
     assert!(health(&page("")).ends_with("(lost). 1 service down: ○ web 0/1 up. "));
     assert!(!page("").contains("svc."));
     let html = page("view=services");
     let host = &document.gone()[0].node_id;
-    let command = format!(">id-cli forward 10080 web --on {host}<");
+    let command = format!(">id-cli forward 10080 web --on <span class=\"id\">{host}<");
     assert!(html.contains(">0 of 1<") && html.contains(&command), "{html}");
     assert!(page("view=services&q=redis").contains("No services match"));
 }
@@ -210,7 +213,7 @@ fn hostile_names_are_escaped() {
 fn unnamed_peer_shows_short_id() {
     let mut document = samples::complete();
     document.peers[1].name = Some(" \u{3000}".to_owned());
-    let html = part(&context(&document)).into_string();
+    let html = full(&context(&document)).into_string();
     for peer in document
         .peers
         .iter()
@@ -226,20 +229,20 @@ fn duplicate_names_are_marked() {
     for (peer, name) in document.peers.iter_mut().zip(["db", "DB ", "db.lan", "web"]) {
         peer.name = Some(name.to_owned());
     }
-    let page = |query| part(&Context { query: parse(query), ..context(&document) }).into_string();
+    let page = |query| full(&Context { query: parse(query), ..context(&document) }).into_string();
     let html = page("");
     assert_eq!(count(&html, "<mark>"), 2, "{html}");
     for name in ["db", "DB "] {
         assert!(html.contains(&format!("<bdi>{name}</bdi></a> <mark>duplicate</mark>")), "{html}");
     }
     let one = page(&format!("q={}", document.peers[0].node_id));
-    assert_eq!((count(&one, "<th scope=\"row\""), count(&one, "<mark>")), (1, 1), "{one}");
+    assert_eq!((count(&one, "scope=\"row\""), count(&one, "<mark>")), (1, 1), "{one}");
 }
 
 #[test]
 fn gone_peer_with_reused_name_is_marked() {
     let mut document = samples::detailed(crowd(1));
-    let page = |document: &Document| part(&context(document)).into_string();
+    let page = |document: &Document| full(&context(document)).into_string();
     assert_eq!(count(&page(&document), "<mark>"), 0);
     document.peers[0].name = document.gone()[0].name.clone();
     let html = page(&document);
@@ -247,24 +250,15 @@ fn gone_peer_with_reused_name_is_marked() {
 }
 
 #[test]
-fn fragment_matches_full_page() {
-    let document = samples::partial();
-    let page = full(&context(&document)).into_string();
-    let part = part(&context(&document)).into_string();
-    let (title, peers) = part.split_once("</title>").unwrap();
-    assert!(page.contains(title) && page.contains(peers));
-}
-
-#[test]
 fn headings_show_and_reverse_sort_order() {
     let document = samples::complete();
-    let html = part(&Context { query: parse("sort=seen"), ..context(&document) }).into_string();
+    let html = full(&Context { query: parse("sort=seen"), ..context(&document) }).into_string();
     assert_eq!(count(&html, "aria-sort"), 1);
     assert!(html.contains("aria-sort=\"ascending\""), "{html}");
     assert!(
         html.contains("href=\"/peers?sort=-seen\"") && html.contains("href=\"/peers?sort=tags\"")
     );
-    assert!(html.contains("hx-get=\"/peers/part?sort=seen\""), "it stays sorted: {html}");
+    assert!(html.contains("data-url=\"/peers?sort=seen\""), "it stays sorted: {html}");
 }
 
 #[test]
@@ -272,14 +266,14 @@ fn pagination_lists_each_peer_once() {
     let document = crowd(MAX_ROWS * 2 + 1);
     let page = |page: usize| {
         let query = format!("sort=-blobs&page={page}");
-        part(&Context { query: parse(&query), ..context(&document) }).into_string()
+        full(&Context { query: parse(&query), ..context(&document) }).into_string()
     };
     let mut n_rows = 0;
     for (number, said) in
         [(0, "1–10000 of 20001"), (1, "10001–20000 of 20001"), (2, "20001–20001 of 20001")]
     {
         let html = page(number);
-        n_rows += count(&html, "<th scope=\"row\"");
+        n_rows += count(&html, "scope=\"row\"");
         assert!(html.contains(said), "{number}");
         let leads =
             |page: usize| html.contains(&format!("href=\"/peers?sort=-blobs&amp;page={page}\""));
@@ -291,8 +285,8 @@ fn pagination_lists_each_peer_once() {
 
 #[test]
 fn single_page_has_no_pagination() {
-    let html = part(&context(&crowd(MAX_ROWS))).into_string();
-    assert_eq!((count(&html, "<nav"), count(&html, "<th scope=\"row\"")), (0, MAX_ROWS));
+    let html = full(&context(&crowd(MAX_ROWS))).into_string();
+    assert_eq!((count(&html, "class=\"pages\""), count(&html, "scope=\"row\"")), (0, MAX_ROWS));
 }
 
 #[test]
@@ -300,7 +294,7 @@ fn own_node_is_marked_and_in_the_title() {
     let document = samples::complete();
     let own = document.peers[1].node_id.clone();
     let html = full(&Context { own: &own, ..context(&document) }).into_string();
-    assert_eq!(count(&html, "<tr class=\"own\""), 1);
+    assert_eq!(count(&html, " class=\"own\""), 1);
     assert!(
         html.contains("<small>self<")
             && html.contains("<title>✕ 2 up, 1 not reached · oak</title>"),
@@ -335,19 +329,29 @@ fn with_gone_host(state: &str) -> Document {
     document
 }
 
+/// Returns the first line for a service whose only host has departed.
+fn web_is_down(document: &Document) -> String {
+    let host = &document.gone()[0].node_id;
+    format!(
+        "1 service down: ○ web 0/1 up. \
+         If web is no longer needed, id-cli forget {host} on {OWN_ID} clears it. "
+    )
+}
+
 #[test]
 fn service_whose_last_host_has_left_is_down() {
     let document = with_gone_host("left");
     let services = &Services::of(&document);
-    let html = part(&Context { services, ..context(&document) }).into_string();
-    assert_eq!(health(&html), "1 service down: ○ web 0/1 up. ");
+    let html = full(&Context { services, ..context(&document) }).into_string();
+    assert_eq!(health(&html), web_is_down(&document));
+    assert!(html.split_once("id=\"gone\"").unwrap().1.contains("○</span> web"), "{html}");
     assert!(html.contains("<title>✕"), "{html}");
 }
 
 #[test]
 fn member_of_unknown_state_is_shown_as_gone() {
     let document = with_gone_host("unknown");
-    let html = part(&context(&document)).into_string();
+    let html = full(&context(&document)).into_string();
     assert!(html.contains(">gone</td>") && !html.contains("absent"), "{html}");
 }
 
@@ -356,8 +360,8 @@ fn cut_off_node_calls_nothing_down() {
     let document = with_gone_host("out_of_reach");
     let (services, mut standing) = (&Services::of(&document), standing("isolated").clone());
     standing.advice = Some("run `id-cli doctor`".into());
-    let cx = Context { services, standing: &standing, ..context(&document) };
-    let html = part(&cx).into_string();
+    let cx = Context { services, standing: &standing, is_cut_off: true, ..context(&document) };
+    let html = full(&cx).into_string();
     assert_eq!(
         health(&html),
         "This node is isolated: &lt;a cause&gt;; run id-cli doctor. 1 machine out of reach: attic. \
@@ -374,7 +378,7 @@ fn intermittent_machine_and_its_services_are_not_missed() {
         let tags = document.gone.as_mut().unwrap()[0].tags.as_mut().unwrap().as_mut().unwrap();
         tags.insert("intermittent".into(), "true".into());
         let services = &Services::of(&document);
-        let html = part(&Context { services, ..context(&document) }).into_string();
+        let html = full(&Context { services, ..context(&document) }).into_string();
         assert_eq!(health(&html), "All is well: 1 machine up.");
         assert!(html.contains("attic") && !html.contains("<title>✕"), "{html}");
     }
@@ -382,18 +386,18 @@ fn intermittent_machine_and_its_services_are_not_missed() {
 
 #[test]
 fn ephemeral_member_is_missed_only_by_its_service_after_a_crash() {
-    for (state, line) in
-        [("left", "All is well: 1 machine up."), ("lost", "1 service down: ○ web 0/1 up. ")]
-    {
+    for (state, is_missed) in [("left", false), ("lost", true)] {
         let mut document = with_gone_host(state);
         document.mark_churn(|_, _, _| Some(std::time::Duration::from_secs(86_400)));
         let services = &Services::of(&document);
         let page = |query| {
-            part(&Context { services, query: parse(query), ..context(&document) }).into_string()
+            full(&Context { services, query: parse(query), ..context(&document) }).into_string()
         };
         let html = page("");
-        assert_eq!(health(&html), line);
-        assert!(html.contains("all 1 that are gone") && !html.contains("id=\"gone\""), "{html}");
+        let well = "All is well: 1 machine up.".to_owned();
+        assert_eq!(health(&html), if is_missed { web_is_down(&document) } else { well });
+        assert_eq!(html.contains("id=\"gone\""), is_missed, "{html}");
+        assert_eq!(html.contains("all 1 that are gone"), !is_missed, "{html}");
         let all = page("gone=all");
         assert!(all.contains("attic") && !all.contains("status gone"), "{all}");
     }
@@ -406,7 +410,7 @@ fn suspect_is_missing_unless_it_is_ephemeral() {
         document.gone = Some(Vec::new());
         let (state, status) = (Some(Some(PeerState::Suspected)), Default::default());
         document.peers[1] = Row { state, status, churn, ..document.peers[1].clone() };
-        let line = health(&part(&context(&document)).into_string());
+        let line = health(&full(&context(&document)).into_string());
         assert_eq!(line.starts_with("All is well"), is_well, "{line}");
     }
 }
@@ -415,7 +419,7 @@ fn suspect_is_missing_unless_it_is_ephemeral() {
 fn gone_strangers_are_only_counted() {
     let document = samples::detailed(crowd(2));
     let cx = Context { expectation: Expectation::Public, ..context(&document) };
-    let page = |query| part(&Context { query: parse(query), ..cx }).into_string();
+    let page = |query| full(&Context { query: parse(query), ..cx }).into_string();
     let html = page("");
     assert_eq!(health(&html), "All is well: 2 machines up.");
     assert!(html.contains("<title>2 up, 1 gone") && !html.contains("cellar"), "{html}");
@@ -426,9 +430,38 @@ fn gone_strangers_are_only_counted() {
 #[test]
 fn silent_dht_is_named_only_by_a_lone_node() {
     let line = |n_peers, is_dht_silent| {
-        health(&part(&Context { is_dht_silent, ..context(&crowd(n_peers)) }).into_string())
+        health(&full(&Context { is_dht_silent, ..context(&crowd(n_peers)) }).into_string())
     };
     assert!(line(1, true).starts_with("The DHT does not respond:"), "{}", line(1, true));
     assert_eq!(line(1, false), "All is well: 1 machine up.");
     assert_eq!(line(2, true), "All is well: 2 machines up.");
+}
+
+#[test]
+fn earlier_dial_keeps_no_suspect_up() {
+    let mut document = samples::detailed(crowd(2));
+    document.peers.iter_mut().for_each(|it| it.status = id_client::PeerStatus::Answered);
+    document.peers[1].state = Some(Some(PeerState::Suspected));
+    doubts::doubt_suspects(&mut document);
+    assert_eq!(Vec::from_iter(document.peers.iter().map(Row::presence)), ["up", "suspected"]);
+}
+
+#[test]
+fn isolated_node_shows_only_itself_as_up() {
+    let mut document = samples::detailed(crowd(6));
+    document.peers[0].is_own = true;
+    assert!(!doubts::is_cut_off(
+        &document,
+        Expectation::Secret,
+        id_discovery::StandingState::Joining
+    ));
+    doubts::doubt_all(&mut document);
+    assert!(doubts::is_cut_off(
+        &document,
+        Expectation::Secret,
+        id_discovery::StandingState::Joining
+    ));
+    let html = full(&context(&document)).into_string();
+    assert!(html.contains(">1 up, 6 gone<"), "{html}");
+    assert_eq!(count(&html, ">out of reach</td>"), 5, "{html}");
 }

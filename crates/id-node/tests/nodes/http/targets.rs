@@ -144,7 +144,7 @@ async fn large_tags_are_in_labels_documents_and_the_search() {
         let label = r#""__meta_id_tag_topology_kubernetes_io_region":"eu""#;
         assert!(body("/targets").await.contains(label));
         assert!(body("/peers.json?tag=topology.kubernetes.io/region=eu").await.contains(&notes));
-        let page = body("/peers?q=notes%3Dnnn").await;
+        let page = body("/peers?q=notes").await;
         assert!(page.contains("region=eu (+1)") && !page.contains(&notes), "{page}");
         assert!(body("/metrics").await.contains(r#"id_tag_sets_total{outcome="fetched"} 1"#));
     })

@@ -1,16 +1,29 @@
-// Progressive enhancements: copies ids and commands, pauses polling, keeps the focus across polls, and
-// announces changes to screen readers.
+// Keeps the page current, and marks it as stale when it is not. Also copies ids and commands.
 "use strict";
 (() => {
-  const byId = (id) => document.getElementById(id);
-  let paused = false;
+  // The age at which the page stops claiming health. It allows for a few slow polls.
+  const STALE_MS = 8000;
+  // A hidden page polls too, because its tab shows the title.
+  const HIDDEN_POLL_MS = 3000;
+  // The time after which a request is overdue. An old page then blames the node.
+  const OVERDUE_MS = 2000;
+  // A request is repeated if it gets no head in this time, or no whole body in that.
+  const HEAD_TIMEOUT_MS = 15_000;
+  const BODY_TIMEOUT_MS = 60_000;
+  // The longest time for which a pressed mouse button or finger delays an update.
+  const HOLD_MS = 3000;
+  // The time within which a click follows the release.
+  const CLICK_MS = 100;
+  const TYPING_MS = 200;
 
-  const say = (text) => {
-    if (byId("news").textContent !== text) byId("news").textContent = text;
+  const byId = (id) => document.getElementById(id);
+  const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+  const setText = (element, text) => {
+    if (element.textContent !== text) element.textContent = text;
   };
+  const say = (text) => setText(byId("news"), text);
 
   // Copying.
-  const idOf = (button) => button.parentElement.querySelector("code").textContent;
 
   const copyBySelection = (text) => {
     // The Clipboard API needs a secure context, which plain HTTP is only on localhost.
@@ -25,9 +38,9 @@
   };
 
   const copy = async (button) => {
-    const id = idOf(button);
+    const text = button.parentElement.querySelector("code").textContent;
     try {
-      await (navigator.clipboard ? navigator.clipboard.writeText(id) : copyBySelection(id));
+      await (navigator.clipboard ? navigator.clipboard.writeText(text) : copyBySelection(text));
       button.classList.add("done");
       setTimeout(() => button.classList.remove("done"), 1500);
       say(button.getAttribute("aria-label").replace("copy", "copied"));
@@ -37,132 +50,269 @@
     button.focus({ preventScroll: true });
   };
 
-  // Pausing.
-  const showPause = () => {
-    byId("pause").setAttribute("aria-pressed", String(paused));
-    document.body.classList.toggle("paused", paused);
+  // Patching. Only nodes that differ are touched, so the others keep the selection and the focus.
+  // htmx's general morphing takes seconds for thousands of rows, and most of a minute to sort them.
+
+  const patchAttributes = (old, fresh) => {
+    for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
+    for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   };
 
-  const refresh = () => htmx.trigger(byId("peers"), "refresh");
+  // Pairs each child with the old element of its id, else with an equal child, else with a similar one.
+  const patchChildren = (old, fresh, keyed) => {
+    const spare = [...old.childNodes].filter((it) => !it.id);
+    const take = (fits) => {
+      const at = spare.findIndex(fits);
+      return at < 0 ? undefined : spare.splice(at, 1)[0];
+    };
+    const children = [...fresh.childNodes];
+    const pairs = children.map((child) => (child.id ? keyed.get(child.id) : take((it) => it.isEqualNode(child))));
+    const wanted = children.map((child, i) => {
+      const pair = pairs[i] ?? (child.id ? undefined : take((it) => it.nodeName === child.nodeName));
+      // A new table may take over old rows.
+      const node = pair ?? (child.querySelector?.("[id]") ? document.importNode(child) : child);
+      if (node !== child) patch(node, child, keyed);
+      return node;
+    });
+    const kept = new Set(wanted);
+    for (const child of [...old.childNodes]) if (!kept.has(child)) child.remove();
+    let next = old.firstChild;
+    for (const node of wanted) {
+      if (node === next) next = next.nextSibling;
+      else old.insertBefore(node, next);
+    }
+  };
 
-  const pause = () => {
-    paused = !paused;
-    showPause();
-    say(paused ? "paused" : "resumed");
-    if (!paused) refresh();
+  // The script or the reader sets the content of elements with `data-local`.
+  const patch = (old, fresh, keyed) => {
+    if (old.isEqualNode(fresh) || old.hasAttribute?.("data-local")) return;
+    if (old instanceof Text) {
+      old.data = fresh.data;
+    } else {
+      patchAttributes(old, fresh);
+      patchChildren(old, fresh, keyed);
+    }
+  };
+
+  const patchBody = (fresh) => {
+    const [focused, selection] = [document.activeElement, getSelection()];
+    const ends = () => [selection.anchorNode, selection.anchorOffset, selection.focusNode, selection.focusOffset];
+    const selected = selection.isCollapsed ? [] : ends();
+    patchChildren(document.body, fresh, new Map([...document.querySelectorAll("[id]")].map((it) => [it.id, it])));
+    // A row that has moved has lost both.
+    if (document.activeElement !== focused) focused.focus({ preventScroll: true });
+    const exists = (node, offset) => node?.isConnected && offset <= (node.length ?? node.childNodes.length);
+    if (exists(...selected) && exists(...selected.slice(2)) && ends().some((it, i) => it !== selected[i])) {
+      selection.setBaseAndExtent(...selected);
+    }
+  };
+
+  // Rows are laid out independently, so the style sheet needs the length of each column's text. The
+  // first rows stand for all. Columns never shrink, or they would jump during a search.
+  const lengths = new Map();
+  // A command shows a node id in 12 characters, and marks have margins.
+  const lengthOf = (cell) => cell.textContent.replace(/ [0-9a-f]{64}$/, " ".repeat(13)).length + cell.childElementCount / 2;
+  const fitColumns = () => {
+    for (const column of ["name", "address", "services", "tags", "version", "command"]) {
+      const cells = document.querySelectorAll(`tbody:first-of-type > tr > .${column}`);
+      const length = Math.max(0, ...[...cells].map(lengthOf));
+      if (length <= (lengths.get(column) ?? 0)) continue;
+      lengths.set(column, length);
+      document.body.style.setProperty(`--${column}-length`, `${length}ch`);
+      // One long cell wraps, instead of taking the room of the other columns.
+      document.body.style.setProperty(`--${column}-share`, `${Math.min(length, 60)}fr`);
+    }
+  };
+
+  // The age. It depends only on the last good response, so no hanging request can hide it.
+
+  // One clock stops while the machine sleeps, and the other can be set back.
+  const stopwatch = (start = performance.now()) => {
+    const wallStart = Date.now() - (performance.now() - start);
+    return () => Math.max(performance.now() - start, Date.now() - wallStart);
+  };
+
+  const duration = (ms) => {
+    const secs = Math.floor(ms / 1000);
+    const [size, unit] = [[86_400, "d"], [3600, "h"], [60, "m"]].find(([size]) => secs >= size) ?? [1, "s"];
+    return `${Math.floor(secs / size)}${unit}`;
+  };
+
+  let age = stopwatch(performance.getEntriesByType("navigation")[0]?.responseStart);
+  // The time since the first request that is still unanswered.
+  let waited = null;
+  let hasFailed = false;
+  let isPaused = false;
+  let title = document.title;
+
+  const showAge = () => {
+    const [isOld, old] = [age() >= STALE_MS, duration(age())];
+    const isSilent = hasFailed || (isOld && waited?.() >= OVERDUE_MS);
+    const isStale = isOld || isSilent || isPaused;
+    const { classList, style } = document.body;
+    classList.toggle("stale", isStale);
+    classList.toggle("silent", isSilent);
+    classList.toggle("paused", isPaused);
+    if (isStale) style.setProperty("--age", `"${old}"`);
+    setText(byId("age"), isStale || age() >= STALE_MS / 2 ? `${old} ago` : "now");
+    setText(byId("silence"), isSilent ? `The node does not respond. This is its report of ${old} ago.` : "");
+    setText(byId("pause"), isPaused ? "resume" : "pause");
+    const why = isSilent ? "no response" : isPaused ? "paused" : "stale";
+    const shown = isStale ? `${why} · ${old} old · ${byId("own-name").textContent}` : title;
+    if (document.title !== shown) document.title = shown;
+    announce(isStale ? why : news());
+  };
+
+  // Screen readers get each change of the summary once.
+  const news = () => `${byId("summary").textContent}. ${byId("health").textContent}`;
+  let announced = news();
+  const announce = (text) => {
+    if (text !== announced) say((announced = text));
+  };
+
+  // Updating.
+
+  const here = () => location.pathname + location.search;
+  // The address that the reader has asked for, and whether it gets an entry in the history.
+  let wanted = { url: byId("peers").dataset.url, isNew: false };
+  let request = null;
+  let released = Promise.resolve();
+
+  const assets = (page) =>
+    [...page.querySelectorAll("head > link, head > script")].map((it) => it.outerHTML).join();
+
+  // Returns the HTML of the wanted page, or null if that is still at `version`.
+  const fetchPage = async (version, controller) => {
+    // The page's URL can have a user and password, for a proxy. `fetch` refuses those.
+    const url = new URL(wanted.url, location.origin);
+    if (version) url.searchParams.set("v", version);
+    let timer = setTimeout(() => controller.abort(), HEAD_TIMEOUT_MS);
+    try {
+      const response = await fetch(url, { signal: controller.signal });
+      if (response.status === 204) return null;
+      clearTimeout(timer);
+      timer = setTimeout(() => controller.abort(), BODY_TIMEOUT_MS);
+      return await response.text();
+    } finally {
+      clearTimeout(timer);
+    }
+  };
+
+  const show = (html) => {
+    const start = performance.now();
+    const page = new DOMParser().parseFromString(html, "text/html");
+    if (!page.querySelector("#peers[data-version]")) throw new Error("an error page, or a proxy's login");
+    // The node was upgraded.
+    if (assets(page) !== assets(document)) return location.reload();
+    patchBody(page.body);
+    fitColumns();
+    title = page.title;
+    const { url } = byId("peers").dataset;
+    if (url !== here()) history[wanted.isNew ? "pushState" : "replaceState"](null, "", url);
+    wanted = { url, isNew: false };
+    // For the browser's developer tools.
+    performance.clearMeasures("update");
+    performance.measure("update", { start });
+  };
+
+  // Fetches the wanted page. It supersedes an earlier request, whose response could undo it.
+  const update = async (version) => {
+    request?.abort();
+    const own = (request = new AbortController());
+    waited ??= stopwatch();
+    try {
+      const html = await fetchPage(version, own);
+      const received = stopwatch();
+      // Rows that moved between a press and its release would lose the click.
+      if (html !== null) await released;
+      if (request !== own) return;
+      if (html !== null) show(html);
+      [age, waited, hasFailed] = [received, null, false];
+      // Browsers delay the intervals of hidden pages by up to a minute, but not such a timer.
+      setTimeout(showAge, STALE_MS);
+    } catch {
+      if (request !== own) return;
+      hasFailed = true;
+    }
+    request = null;
+    showAge();
+  };
+
+  const poll = async () => {
+    const { url, version } = byId("peers").dataset;
+    if (!isPaused && !request) await update(url === wanted.url ? version : null);
+  };
+
+  // Goes to `href` with the text of the search box, which may be newer than a link.
+  const go = (href, isNew) => {
+    const url = new URL(href, location.origin);
+    url.searchParams.set("q", byId("q").value);
+    wanted = { url: url.pathname + url.search, isNew };
+    update();
+  };
+
+  const search = () => {
+    const url = new URL(wanted.url, location.origin);
+    url.searchParams.delete("page");
+    go(url, wanted.isNew);
+  };
+
+  const togglePause = () => {
+    isPaused = !isPaused;
+    request?.abort();
+    request = waited = null;
+    showAge();
+    poll();
   };
 
   document.addEventListener("click", (event) => {
-    const button = event.target.closest("button");
-    if (button?.matches(".copy")) copy(button);
-    if (button?.id === "pause") pause();
+    const target = event.target.closest("a, button");
+    const opensTab = event.ctrlKey || event.metaKey || event.shiftKey || event.altKey;
+    if (target?.matches(".copy")) copy(target);
+    if (target?.id === "pause") togglePause();
+    if (target?.id.startsWith("to-") && byId("q") && !opensTab) {
+      event.preventDefault();
+      go(target.getAttribute("href"), true);
+    }
   });
 
-  // A machine's page has nothing to poll.
-  if (!byId("peers")) return;
+  let release = () => {};
+  document.addEventListener("pointerdown", () => {
+    released = Promise.race([new Promise((resolve) => (release = resolve)), sleep(HOLD_MS)]);
+  });
+  for (const name of ["pointerup", "pointercancel"]) document.addEventListener(name, () => setTimeout(release, CLICK_MS));
 
-  // htmx would cancel a click that opens a link in a new tab or window, and then ignore it.
-  const keepFromHtmx = (event) => {
-    const hasModifier = event.ctrlKey || event.metaKey || event.shiftKey;
-    if (hasModifier && event.target.closest("a[hx-get]")) event.stopPropagation();
-  };
-  document.addEventListener("click", keepFromHtmx, true);
+  let typing;
+  document.addEventListener("input", () => {
+    clearTimeout(typing);
+    typing = setTimeout(search, TYPING_MS);
+  });
+  document.addEventListener("submit", (event) => {
+    event.preventDefault();
+    search();
+  });
 
-  // A hidden page does not poll.
+  addEventListener("popstate", () => {
+    if (!byId("q")) return;
+    byId("q").value = new URLSearchParams(location.search).get("q") ?? "";
+    go(here(), false);
+  });
+
   document.addEventListener("visibilitychange", () => {
-    if (!document.hidden && !paused) refresh();
+    showAge();
+    poll();
   });
+  // A frozen tab runs no timers, and would keep its title.
+  document.addEventListener("freeze", () => (document.title = `stale · ${byId("own-name").textContent}`));
 
-  // A poll names the version that is shown, and gets no content while that is current.
-  document.addEventListener("refresh", () => (byId("peers").dataset.version = ""), true);
-  document.addEventListener("htmx:config:request", (event) => {
-    const { sourceElement, request } = event.detail.ctx;
-    if (sourceElement !== byId("peers")) return;
-    if (paused || document.hidden) event.preventDefault();
-    request.body.set("v", sourceElement.dataset.version);
-  });
-
-  // The page's URL can have a user and password, for a proxy. `fetch` then refuses relative URLs, and
-  // htmx fails to mark the history's entry as its own.
-  document.addEventListener("htmx:before:request", ({ detail: { ctx } }) => {
-    ctx.request.action = new URL(ctx.request.action, location.origin).href;
-  });
-  document.addEventListener("htmx:before:swap", () => {
-    if (!history.state?.htmx) history.replaceState({ htmx: true }, "");
-  });
-
-  // htmx restores the focus by id, but rows have none: thousands of ids would be slow.
-  const news = () => `${byId("summary").textContent}. ${byId("health").textContent}`;
-  const stops = (row) => [...row.querySelectorAll("a, button")];
-  let summary = news();
-  let focused = null;
-
-  // htmx processes every element that it swaps, which takes seconds for thousands of rows, so the
-  // rows of the last table bypass it. There is no table if a search has no matches.
-  const lastTable = () => [...document.querySelectorAll("table")].pop();
-  let rows = "";
-  let top = 0;
-
-  const takeRowsOut = (ctx) => {
-    const html = ctx.text;
-    const table = html.lastIndexOf("<table");
-    const [from, to] = table < 0 ? [0, 0] : [html.indexOf("<tbody", table), html.indexOf("</table>", table)];
-    rows = html.slice(from, to);
-    ctx.text = html.slice(0, from) + html.slice(to);
-  };
-
-  const putRowsIn = () => {
-    const template = document.createElement("template");
-    template.innerHTML = `<table>${rows}</table>`;
-    lastTable()?.append(...template.content.querySelectorAll("tbody"));
-    scrollTo(scrollX, top);
-  };
-
-  // Keeps the address bar in sync, so that a reload or a link shows the same view.
-  const keepAddress = () => {
-    const url = byId("peers").dataset.url;
-    if (location.pathname + location.search !== url) history.replaceState({ htmx: true }, "", url);
-  };
-
-  // Going back from the skip link's fragment needs no reload.
-  document.addEventListener("htmx:before:history:restore", (event) => {
-    if (event.detail.path === byId("peers").dataset.url) event.preventDefault();
-  });
-
-  const keepFocus = () => {
-    const codes = focused ? [...document.querySelectorAll("tbody code")] : [];
-    const row = codes.find((code) => code.textContent === focused.id);
-    if (row) stops(row.closest("tr")).at(focused.stop)?.focus({ preventScroll: true });
-  };
-
-  const lost = () => {
-    document.body.classList.add("silent");
-    say("no response from the node");
-  };
-  document.addEventListener("htmx:error", lost);
-
-  // htmx would swap in any response, such as a proxy's error page.
-  document.addEventListener("htmx:after:request", (event) => {
-    const { ctx } = event.detail;
-    if (ctx.response.raw.ok) document.body.classList.remove("silent");
-    else lost();
-    if (ctx.response.status === 200) takeRowsOut(ctx);
-    else event.preventDefault();
-  });
-
-  document.addEventListener("htmx:before:swap", () => {
-    const row = document.activeElement?.closest("tbody tr");
-    const code = row?.querySelector("code");
-    focused = code ? { id: code.textContent, stop: stops(row).indexOf(document.activeElement) } : null;
-    top = scrollY;
-    lastTable()?.querySelectorAll("tbody").forEach((group) => group.remove());
-  });
-
-  document.addEventListener("htmx:after:swap", () => {
-    putRowsIn();
-    keepFocus();
-    keepAddress();
-    showPause();
-    if (news() !== summary) say((summary = news()));
-  });
+  document.body.classList.add("live");
+  fitColumns();
+  showAge();
+  setInterval(showAge, 500);
+  (async () => {
+    for (;;) {
+      await sleep(document.hidden ? HIDDEN_POLL_MS : Number(byId("peers").dataset.pollMs));
+      await poll();
+    }
+  })();
 })();
