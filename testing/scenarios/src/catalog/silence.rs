@@ -34,12 +34,12 @@ pub(super) fn means_health(world: &mut World) -> Result<Finding> {
     // The alerts in each step are all that are even pending, so no length of a reboot would page.
     world.stop(&[SERVER])?;
     let alerts = ["IdMemberMissing n02", "IdServiceDown ssh"];
-    expect(world, &alerts, "1 machine missing: n02 (left). 1 service down: ○ ssh 0/1 up.")?;
+    expect(world, &alerts, &has_left("n02", "ssh"))?;
     lint_metrics(world)?;
     world.start(SERVER, &[])?;
     world.stop(&[HOME])?;
     let alerts = ["IdMemberMissing n03", "IdServiceDown web"];
-    expect(world, &alerts, "1 machine missing: n03 (left). 1 service down: ○ web 0/1 up.")?;
+    expect(world, &alerts, &has_left("n03", "web"))?;
     world.start(HOME, &[])?;
     await_agreement(world, &MEMBERS)?;
     world.stop(&[HUB])?;
@@ -49,7 +49,7 @@ pub(super) fn means_health(world: &mut World) -> Result<Finding> {
     expect(world, &[], "All is well: 3 machines and 1 service up, 1 service unchecked.")?;
 
     backend.set_healthy(false);
-    expect(world, &["IdServiceDown web"], "1 service down: ✕ web 0/1 up.")?;
+    expect(world, &["IdServiceDown web"], "1 service down: ✕ web 0/1 up (failing on n03).")?;
 
     world.stop(&[HOME])?;
     until("the hub forgets it", || Ok(world.cli(HUB, &["forget", "n03"])?.1 == Some(0)))?;
@@ -157,6 +157,14 @@ fn active_alerts(world: &World) -> Result<Vec<String>> {
     }
     alerts.sort();
     Ok(alerts)
+}
+
+/// Returns the first line for a member that has left, and was the only host of `service`.
+fn has_left(name: &str, service: &str) -> String {
+    format!(
+        "1 machine missing: {name} (left). If {name} is gone for good, id-cli revoke {name} on an \
+         operator removes it. 1 service down: ○ {service} 0/1 up."
+    )
 }
 
 /// Returns the text of the page's first line.

@@ -16,8 +16,8 @@ pub struct Page {
     #[arg(long)]
     shots: Option<PathBuf>,
 
-    /// Run one story: alone, comings, missing, fleet, names, hostile, keyboard, outages, plain, all, crowds or events; or
-    /// crawler, which needs clang, wasm-bindgen and the target wasm32-unknown-unknown
+    /// Run one story: alone, comings, missing, departures, stale, steady, fleet, names, hostile, keyboard, outages, plain, all,
+    /// crowds or events; or crawler, which needs clang, wasm-bindgen and the target wasm32-unknown-unknown
     #[arg(long, value_name = "STORY")]
     only: Option<String>,
 }
