@@ -98,7 +98,8 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let is_lost = "document.title === '✕ cache lost · cellar' \
         && !/\\b(up|now)\\b/.test([...document.querySelectorAll('#details dl')].slice(0, 2).map((it) => it.innerText).join())";
     browser.until("a machine's page shows its crash", is_lost).await?;
-    fits_a_phone(browser).await?;
+    browser.resize(Window::Narrow).await?;
+    browser.expect("it fits a phone", "document.documentElement.scrollWidth <= innerWidth").await?;
     all::look(browser, stage.axe.as_ref().context("--axe is missing")?).await?;
     browser.picture_all("machine").await?;
     browser.open(&url).await?;
