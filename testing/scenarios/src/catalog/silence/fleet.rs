@@ -71,9 +71,8 @@ pub(in crate::catalog) fn empties(world: &mut World) -> Result<Finding> {
     world.start(4, &idle)?;
     await_agreement(world, &[SCHEDULER, 2, 4])?;
     world.kill(&[2]);
-    until("the service is down", || {
-        Ok(headline(world, SCHEDULER)? == "1 service down: ○ job 0/1 up.")
-    })?;
+    let down = "1 service down: ○ job 0/1 up. If job is no longer needed, id-cli forget ";
+    until("the service is down", || Ok(headline(world, SCHEDULER)?.starts_with(down)))?;
     await_metric(world, "id_service_instances{service=\"job\",state=\"unreachable\"} 1")?;
     world.kill(&[4]);
     await_standing(world, SCHEDULER, "isolated")?;
