@@ -23,8 +23,8 @@ pub struct Appraisal {
     pub verdict: Verdict,
     /// The number of members that a complete list omits, because they lack the client's secret.
     pub n_omitted: u64,
-    /// The suspected and gone peers. A complete list lacks them only if the node's release has
-    /// none, or if the node has stopped since its response was cached.
+    /// The suspected and gone peers. A complete list lacks them only if the node does not report
+    /// states, or if the node has stopped since its response was cached.
     pub states: Option<Vec<StatedPeer<SignedAnnouncement>>>,
 }
 

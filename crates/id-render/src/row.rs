@@ -16,7 +16,7 @@ use crate::{
 
 /// A [`Peer`] as every format shows it, with the outcome of querying it.
 ///
-/// Reading requires only the id and the status, because earlier versions lack other fields.
+/// Reading requires only the id and the status, because a stored document may lack other fields.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Row {
     /// The node id, as 64 hex digits.

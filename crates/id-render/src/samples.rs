@@ -228,7 +228,7 @@ fn document(peers: Vec<CrawledPeer>) -> Document {
     untagged(&report(peers))
 }
 
-/// Returns the document of a crawl without tags, as before version 1.2.
+/// Returns the document of a crawl without tags, which formats below 1.2 lack.
 fn untagged(report: &CrawlReport) -> Document {
     let mut document = Document::of_crawl(header(), report);
     document.peers.iter_mut().for_each(|peer| peer.tags = None);

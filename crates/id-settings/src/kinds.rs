@@ -438,7 +438,7 @@ pub(super) struct Hours;
 
 impl Hours {
     const HOUR: Duration = Duration::from_secs(3600);
-    /// Origin: the largest number that earlier releases accept.
+    /// Origin: the largest bare number of hours, which is a `u16`.
     const MAX: Duration = Self::of(u16::MAX);
 
     const fn of(hours: u16) -> Duration {
@@ -463,7 +463,7 @@ impl Kind for Hours {
         hours.or_else(|_| Self::parse(&text_of(value)?).map_err(InvalidValue::new))
     }
 
-    /// Returns whole hours as a number, which earlier releases read.
+    /// Returns whole hours as a number, the form that every reader of the setting accepts.
     fn to_json(value: &Duration) -> Value {
         match value.as_nanos().is_multiple_of(Self::HOUR.as_nanos()) {
             true => (value.as_secs() / Self::HOUR.as_secs()).into(),

@@ -32,8 +32,8 @@ const NO_FILE: &str = "-";
 enum Previous {
     /// The node has never run, or is ephemeral.
     None,
-    /// The node last ran a release that recorded no network, and did not normalize topic and
-    /// secret. Holds the network tag of the saved peers, if any.
+    /// The directory is in use, but records no network, so its topic and secret are not
+    /// normalized. Holds the network tag of the saved peers, if any.
     Unrecorded(Option<NetworkTag>),
     /// The recorded network, and its other known secrets, old and new.
     In(Invitation, Vec<String>),

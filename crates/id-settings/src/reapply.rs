@@ -81,7 +81,7 @@ mod tests {
         }
     }
 
-    /// Directories of 0.1.3 have no record of the previous flags.
+    /// A stored directory may have no record of the previous flags.
     #[test]
     fn changed_service_keeps_a_saved_restriction() {
         for [previous, flags, saved, expected] in [

@@ -5,7 +5,7 @@
 //! because a later release may have saved them.
 //!
 //! The file ends with the flags of the last `init` or `join`. As comments, they change atomically
-//! with the settings, and 0.1.3 reads the file without a warning.
+//! with the settings, and the file stays a valid configuration file.
 
 use std::{
     fmt::{self, Write},

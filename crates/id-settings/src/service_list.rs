@@ -238,7 +238,7 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// 0.1.2 split at every `;`, and 0.1.3 at none that follows a path.
+        /// Existing settings may mean every `;` as a separator, or none that follows a path.
         #[test]
         fn accepted_text_has_one_reading(
             text in "a=1(,check=(/|/up|tcp))?(,allow=ash)?(; ?(b=2|b=x|b)(,check=/up)?(,allow=ash)?)?"

@@ -179,7 +179,7 @@ fn ensure_runnable(scenarios: &[Scenario]) -> Result<()> {
     }
 }
 
-/// Fails if id-node rejects the flag of a scenario's setting, as older releases do.
+/// Fails if id-node rejects the flag of a scenario's setting, as a baseline's build may.
 fn ensure_settings_accepted(programs: &Path, scenarios: &[Scenario]) -> Result<()> {
     for Scenario { case, setting, .. } in scenarios {
         let Some(flag) = setting.map(|setting| setting.flag(System::Id)) else { continue };

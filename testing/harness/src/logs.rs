@@ -278,7 +278,7 @@ fn parse(line: &str) -> Option<(SystemTime, Line)> {
     let at = parse_timestamp(line.get("timestamp")?.as_str()?)?;
     let fields = line.get("fields")?;
     let field = |name| fields.get(name).and_then(Value::as_str).map(str::to_owned);
-    // Earlier releases do not log the network.
+    // The field `network` is optional.
     let (peer, network) = (field("peer"), field("network").unwrap_or_default());
     let line = match fields.get("event")?.as_str()? {
         "neighbour_up" => Line::Neighbour(Event::NeighbourUp),

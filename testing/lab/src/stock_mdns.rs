@@ -1,4 +1,4 @@
-//! Somebody who is found by iroh's own lookup on the local network, as nodes of release 0.1.0 are.
+//! An endpoint that announces itself on the local network with iroh's own lookup.
 
 use std::net::SocketAddr;
 

@@ -47,8 +47,8 @@ fn user_dir() -> Option<PathBuf> {
     Some(base.join("id-node"))
 }
 
-/// Returns `dir`, or `dir` plus a carriage return if only that exists. Earlier releases kept the
-/// trailing carriage return of an environment variable in the name.
+/// Returns `dir`, or `dir` plus a carriage return if only that exists. An existing directory may
+/// be named after a variable that ends with one.
 pub fn as_created(dir: PathBuf) -> PathBuf {
     let mut name = dir.clone().into_os_string();
     name.push("\r");

@@ -71,7 +71,7 @@ fn parse(text: &[u8]) -> Option<SecretKey> {
 }
 
 /// Returns the current or last network of the node in `data_dir`. Returns `None` if the node never
-/// ran, or only in a release that did not record it.
+/// ran, or its directory has no record of the network.
 ///
 /// # Errors
 ///

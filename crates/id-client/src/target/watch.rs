@@ -67,7 +67,7 @@ impl Target {
     /// The events leave no gap: applied to the list, they yield the node's current one. After a
     /// restart of the node, a change of the secret or an overflow, the watch takes a new list and
     /// reports the difference. It never ends, and reconnects by itself. Failures are reported within
-    /// seconds as [`Verdict::Failed`], with [`FailKind::Unsupported`] for a node before 0.1.7.
+    /// seconds as [`Verdict::Failed`], with [`FailKind::Unsupported`] if the node lacks `Watch`.
     ///
     /// Unlike [`Self::list`], this does not wait for a node that is joining: the verdict says so,
     /// and its peers arrive as events. Nothing happens before the first [`Watch::next`].

@@ -70,7 +70,7 @@ pub struct LocalNetworkCheck {
     /// 5353.
     pub hears_itself: bool,
     /// The number of other private networks that have nodes on other machines of the local network.
-    /// Nodes of releases that predate this field are not counted.
+    /// Only nodes that respond to a DNS-SD enumeration of services are counted.
     pub n_other_private: usize,
     /// Whether the public network has nodes on the link. Always `false` if it is the checked
     /// network.

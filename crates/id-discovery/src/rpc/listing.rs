@@ -21,7 +21,7 @@ use super::{
     is_guest,
 };
 
-/// Maximum number of entries that a node requests in a sync. Clients of all releases request more,
+/// Maximum number of entries that a node requests in a sync. Clients always request more,
 /// so the requested number tells nodes and clients apart. Origin: this is the default table size.
 pub(crate) const MAX_SYNC_ENTRIES: u32 = 65_536;
 

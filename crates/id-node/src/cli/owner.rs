@@ -14,7 +14,7 @@ pub(crate) fn adopt(dir: &Path) {
 
     let is_root = linux::file_system_user() == 0;
     let Some(owner) = dir.metadata().ok().filter(|it| is_root && it.uid() != 0) else { return };
-    // These are changed in place, and an earlier release may have left them to root.
+    // These are changed in place, and an existing one may belong to root.
     let is_in_the_way = |entry: &std::fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().into_owned();
         (["blobs", "lock", "saved.lock"].contains(&&*name) || name.starts_with("previous-"))

@@ -92,8 +92,8 @@ impl Snapshot {
         Ok(is_restored)
     }
 
-    /// Returns whether these settings belong to the network that `dir` has entered. Release 0.1.6 left
-    /// a roster and settings in place while the node ran in another network.
+    /// Returns whether these settings belong to the network that `dir` has entered. A stored
+    /// directory may have the roster and settings of another network than its last.
     fn are_for_new_network(&self, dir: &Path) -> Result<bool> {
         let (before, after) = (&self.stored, Stored::read(dir)?);
         let was_away = before.roster.is_some() && !before.is_home();

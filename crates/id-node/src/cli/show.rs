@@ -36,7 +36,7 @@ pub(crate) struct Report {
     /// Probable mistakes, one sentence each.
     #[serde(default)]
     warnings: Vec<String>,
-    /// Only in `settings.json`, and not in that of earlier releases.
+    /// Only in `settings.json`, where it is optional.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reload: Option<Outcome>,
     /// The digest of the files that these settings were read from. Only in `settings.json`.

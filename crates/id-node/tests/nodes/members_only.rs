@@ -161,7 +161,7 @@ async fn outsiders_reach_neither_an_accept_loop_nor_a_router() {
     .await;
 }
 
-/// An earlier release may have leaked the topic id, which is enough to be listed.
+/// A leaked topic id is enough to be listed.
 #[tokio::test]
 async fn listed_peer_without_a_proof_reaches_no_application() {
     const ROOM: [u8; 32] = [7; 32];

@@ -265,7 +265,7 @@ async fn line_end_in_a_variable_is_stripped() {
     assert_eq!(shown["data-dir"]["value"], text(&data_dir));
     assert_eq!(shown["data-dir"]["variable"], "ID_NODE_DATA_DIR");
     assert_eq!(shown["announce-interval"]["value"], 60);
-    // A directory that an earlier release created with the CR in its name stays in use.
+    // An existing directory with the CR in its name stays in use.
     let old = dir.path().join("old\r");
     fs::create_dir(&old).unwrap();
     fs::write(old.join("identity"), "").unwrap();

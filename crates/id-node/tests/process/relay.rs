@@ -223,7 +223,7 @@ async fn only_a_new_network_turns_the_relay_on() {
     let is_on = async |dir| node(dir).shown().await["settings"]["serve-relay"]["value"] == true;
     node(home.path()).args(init).run().await.assert_code(0);
     assert!(is_on(home.path()).await);
-    // As an earlier release has left the directory.
+    // A member's directory need not have saved settings.
     fs::remove_file(home.path().join("saved.toml")).unwrap();
     node(home.path()).args(init).run().await.assert_code(0);
     assert!(!is_on(home.path()).await);

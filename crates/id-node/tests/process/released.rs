@@ -294,8 +294,8 @@ async fn released_services_roster_and_previous_network_survive_a_run() {
     previous.terminate().await.assert_code(0);
 }
 
-/// Release ccebd70 did not record the flags of `init`, so the first repeated `init` cannot tell
-/// which flags have changed.
+/// The fixture ccebd70 has no record of the flags of `init`, so the first repeated `init` cannot
+/// tell which flags have changed.
 #[tokio::test]
 async fn released_saved_settings_survive_a_run_and_a_repeated_command() {
     const WEB: &str = "web=8080,check=/up\\;v=2,allow=attic";

@@ -65,7 +65,7 @@ async fn member_refuses_an_unknown_ticket_for_its_topic() {
     assert_eq!(value(home.path(), "tag").await, json!(["role=db"]));
 }
 
-/// Release 0.1.6 left the roster and the settings in place during a visit to another network.
+/// A stored directory may have the roster and the settings of another network than its last.
 #[tokio::test]
 async fn settings_that_an_earlier_release_left_in_place_return() {
     let home = founded("--tag role=db").await;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use id_client::id_proto::services::{IpVersions, Offer, unchecked};
 
 /// Maximum number of services whose tags are all repeated in the event of each. Origin: most hosts
-/// have fewer, and their events keep the tags that they had up to 0.1.6.
+/// have fewer, so a handler finds all of their tags in each event.
 const MAX_REPEATED: usize = 8;
 
 type Tags<'a> = BTreeMap<&'a str, &'a str>;

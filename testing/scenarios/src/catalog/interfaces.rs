@@ -66,7 +66,7 @@ pub(super) fn mdns_by_ipv6(world: &mut World) -> Result<Finding> {
     meet_by_mdns(world, &["--no-dht"])
 }
 
-/// A node and an endpoint that uses iroh's own lookup, as nodes of release 0.1.0 do.
+/// A node and an endpoint that uses iroh's own lookup.
 pub(super) fn mdns_with_stock(world: &mut World) -> Result<Finding> {
     let started_at = SystemTime::now();
     world.start_stock_mdns(2)?;

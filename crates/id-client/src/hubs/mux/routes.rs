@@ -15,9 +15,9 @@ const MAX_AGE: Duration = Duration::from_secs(11);
 /// The same after a handshake, which may be the attempt to replace a failed connection. Origin: QUIC
 /// repeats its first packet after a second.
 const MAX_AGE_AT_HANDSHAKE: Duration = Duration::from_secs(1);
-/// How long all packets for a peer go through all hubs after its handshake. A caller of 0.1.3 has a
-/// path through one hub, and ignores the others until its handshake is confirmed. Origin: a guess at
-/// the time in which a busy node sends that confirmation.
+/// How long all packets for a peer go through all hubs after its handshake. A caller whose path
+/// is bound to one hub ignores the others until its handshake is confirmed. Origin: a guess at the
+/// time in which a busy node sends that confirmation.
 const CONFIRM_TIME: Duration = Duration::from_millis(500);
 /// How long a hub's report of an absent peer holds. Origin: a dial repeats its packet, and so the
 /// report, within that time.

@@ -1,9 +1,9 @@
 //! The wire format and timers of mDNS queries and responses.
 //!
-//! The format is that of swarm-discovery, which release 9d15a8b uses. A response names an instance
-//! of the network's service: the node id in base32. Ports are SRV records in the answer section,
-//! and addresses are in the additional section. That release ignores unicast-response queries and
-//! cache-flush records, so neither is sent.
+//! The format is that of swarm-discovery, which iroh's own lookup uses. A response names an
+//! instance of the network's service: the node id in base32. Ports are SRV records in the answer
+//! section, and addresses are in the additional section. That crate ignores unicast-response
+//! queries and cache-flush records, so neither is sent.
 
 use std::{
     collections::BTreeMap,
@@ -325,7 +325,7 @@ mod tests {
         assert_eq!(read(&packet, SERVICE), Some(Received::Answer([(id(1), announced)].into())));
         assert_eq!(read(&packet, "_id-000000000000._udp.local"), None);
         let parsed = parse(&packet).unwrap();
-        // Release 9d15a8b depends on both.
+        // swarm-discovery depends on both.
         assert!(parsed.answers.iter().any(|record| matches!(record.rdata, RData::SRV(_))));
         assert!(parsed.additional_records.iter().all(|record| !record.cache_flush));
     }

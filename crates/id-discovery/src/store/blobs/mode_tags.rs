@@ -1,7 +1,7 @@
 //! The tags that store file modes.
 //!
 //! A name with a mode other than the default has a second tag: the name, annotated with the mode.
-//! Earlier releases delete such a tag when they open the store, so it never outlives its name.
+//! A store that does not know modes deletes such a tag when it opens, so it never outlives its name.
 //!
 //! Tags are written one at a time. A new mode is written before its name changes, and the old one
 //! is deleted afterwards, so a crash never leaves private content without its mode.

@@ -122,7 +122,7 @@ impl DataDir {
         if from != self.path {
             NETWORK_FILES[1..].iter().rev().try_for_each(|name| restore(from, name))?;
         }
-        // Release 0.1.6 replaced only these files when a member ran in another network.
+        // In a stored directory, only these files may have been replaced by another network's.
         let has_peers = |dir: &PathBuf| network_of_peers(dir) == Some(network.tag());
         if !has_peers(&self.path)
             && let Some(kept) = all(&self.path).into_iter().rfind(has_peers)

@@ -340,8 +340,8 @@ pub(crate) fn both_ip_versions(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(reached_after(world, start, 3, 2)?))
 }
 
-/// An operator configures the hub as its `--relay`, as releases before 0.1.3 require, and invites
-/// host 3. The newcomer must use hubs instead of inheriting that setting.
+/// An operator configures the hub as its `--relay`, and invites host 3. The newcomer must use hubs
+/// instead of inheriting that setting.
 pub(crate) fn not_inherited(world: &mut World) -> Result<Finding> {
     homes(world, &[Strict, Strict])?;
     found(world, &[])?;
