@@ -6,7 +6,7 @@
 mod permits;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     io,
     sync::{Arc, LazyLock},
     time::{Duration, SystemTime},
@@ -177,7 +177,16 @@ pub(in crate::http) fn listing_of(node: &ServerState, view: &View) -> Document {
     let mut document = Document::new(header, crawl(node, now), peers, None);
     // A node is isolated only if its standing says so, whatever its dials have found.
     document.summary.isolated = Some(false);
-    document.set_states(&stated_peers(view, now));
+    let stated = stated_peers(view, now);
+    // An answered dial may be hours old, and must not keep a peer `here` that is out of reach.
+    let unreached = stated.iter().filter(|it| !it.state.is_present()).map(|it| it.id.to_string());
+    let unreached: BTreeSet<_> = unreached.collect();
+    for row in document.peers.iter_mut().filter(|it| unreached.contains(&it.node_id)) {
+        if row.status == PeerStatus::Answered {
+            row.status = PeerStatus::NotAsked;
+        }
+    }
+    document.set_states(&stated);
     document.mark_own(&view.own.node_id);
     document.choose_ips(&responder.routes.direct());
     if let Some(roster) = responder.roster() {

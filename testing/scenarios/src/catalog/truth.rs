@@ -509,7 +509,11 @@ fn cut_off(world: &mut World) -> Result<()> {
     until("the database is out of reach", || {
         let is_told = world.member_events("library")?.iter().any(|it| it.state == "out_of_reach");
         Ok(is_told && world.document(OBSERVER, &["explain", "n03"])?["state"] == "out_of_reach")
-    })
+    })?;
+    let listed: serde_json::Value = serde_json::from_str(&world.get(OBSERVER, "/peers.json")?)?;
+    let mut peers = listed["peers"].as_array().into_iter().flatten();
+    ensure!(!peers.any(|it| it["name"] == "n03" && it["state"] == "here"), "{listed}");
+    Ok(())
 }
 
 /// Returns a command's output on one line.
