@@ -269,6 +269,14 @@ fn direct_paths(world: &mut World) -> Result<Finding> {
     restart(world, &[&moved[..], &["--dial-private"]].concat())?;
     expect("the node without the rule", unpinged(world), &[]);
     expect("a crawl beside that node", unreached(world, SERVER, "id-cli peers", 7)?, &[]);
+
+    // A node that has no record of its senders, and only a campus peer, must still return.
+    world.stop(&[SEED, 5, 6, 7, 9])?;
+    converge(world)?;
+    world.stop(&[SERVER])?;
+    fs::remove_file(world.data_dir(SERVER).join("known"))?;
+    world.start(SERVER, &[&PRIVATE[..], &["--no-relay", "--listen-port", "4435"]].concat())?;
+    converge(world)?;
     Ok(Finding::count(faults.len()).noting(faults.join("\n")))
 }
 

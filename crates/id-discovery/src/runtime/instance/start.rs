@@ -108,7 +108,7 @@ impl Instance {
         membership.remember(remembered.clone(), clock.now());
         let (known, ips) = known_peers(&config, &options, clock.now().unix);
         membership.begin_with_known(known, config.network.is_private(), clock.now());
-        set_up_exemptions(&config, &ips);
+        set_up_exemptions(&config, &ips, &remembered_addrs);
         membership.note_ips(ips);
 
         let (view_sender, view) = watch::channel(Arc::new(membership.view()));
@@ -275,12 +275,17 @@ impl Instance {
 
 /// Names the private addresses that may be dialled by a public default route from the start. `ips`
 /// are those from which peers have responded in the last run.
-fn set_up_exemptions(config: &NodeConfig, ips: &PeerIps) {
+fn set_up_exemptions(config: &NodeConfig, ips: &PeerIps, remembered: &[EndpointAddr]) {
     if config.dial_private {
         default_route::lift();
     }
     config.bootstrap.iter().for_each(default_route::note_configured);
     ips.values().copied().for_each(default_route::note_sender);
+    // These peers were reached somehow. Without a record of where, the node would stay isolated.
+    let has_way = |peer: &EndpointAddr| !default_route::select(peer.clone()).is_empty();
+    if ips.is_empty() && !remembered.iter().chain(&config.bootstrap).any(has_way) {
+        remembered.iter().for_each(default_route::note_configured);
+    }
 }
 
 /// Stops the node when a critical task fails. Otherwise the node would keep serving a table that is
