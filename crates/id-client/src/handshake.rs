@@ -159,7 +159,9 @@ mod tests {
     #[tokio::test]
     async fn only_a_marked_handshake_is_ignored_on_a_direct_path() {
         let bind = async || {
-            let builder = Endpoint::builder(presets::Minimal).clear_ip_transports();
+            let builder = Endpoint::builder(presets::Minimal)
+                .crypto_provider(crate::quic::crypto_provider())
+                .clear_ip_transports();
             builder.alpns(vec![b"test".to_vec()]).bind_addr("127.0.0.1:0").unwrap().bind().await
         };
         for markers in [Vec::new(), vec![RELAYED_ALPN.to_vec()]] {
