@@ -308,7 +308,7 @@ table! {
         sets(|it, config| config.advertise.clone_from(&it.advertise));
 
     /// Dial private addresses by the default route even if this machine's address is public
-    /// For a campus or a company that routes them. Hosting providers take such packets for a scan.
+    /// For a campus that routes them. Hosting providers take such packets for a scan.
     "dial-private" => dial_private: Switch = false, under(CONNECTIONS), diagnosed(),
         sets(|it, config| config.dial_private = it.layers.options.dial_private());
 
