@@ -123,10 +123,11 @@ pub(super) async fn known_to_node(doctor: &DoctorRun) -> Vec<EndpointAddr> {
     let Ok(Some(runtime)) = RuntimeFile::read(dir) else {
         return Vec::new();
     };
-    if let Ok(session) = doctor.client.connect(runtime.endpoint_addr()).await {
-        session.note_paths().await;
-    }
-    let entries = doctor.client.list_peers(runtime.endpoint_addr());
+    let Ok(session) = doctor.client.connect(runtime.endpoint_addr()).await else {
+        return Vec::new();
+    };
+    session.note_paths().await;
+    let entries = doctor.client.list_peers_over(&session, id_client::MAX_ENTRIES);
     let peers = entries.map_ok(|entry| entry.announcement.endpoint_addr());
     let dialable = peers.filter_map(async |peer| peer.ok().filter(|peer| !peer.is_empty()));
     // One extra, because the node lists itself.
