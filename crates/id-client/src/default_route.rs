@@ -28,6 +28,7 @@ use tracing::debug;
 
 #[cfg(target_os = "linux")]
 use self::netlink::prefix_len;
+use crate::per_process::PerProcess;
 
 /// One address per family that matches only the default route. Nothing is sent to them. Origin: the
 /// documentation ranges of RFC 5737 and RFC 3849.
@@ -42,10 +43,10 @@ const MIN_PREFIX_LEN: u8 = 7;
 /// Origin: the default table size.
 const MAX_EXEMPT: usize = 65_536;
 
-static EXEMPTIONS: Mutex<Exemptions> = Mutex::new(Exemptions::NONE);
+static EXEMPTIONS: PerProcess<Mutex<Exemptions>> = PerProcess::new();
 
 /// The private addresses that are dialled by any route.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Exemptions {
     all: bool,
     /// These are kept apart so that a flood of senders cannot evict them.
@@ -54,8 +55,6 @@ struct Exemptions {
 }
 
 impl Exemptions {
-    const NONE: Self = Self { all: false, configured: BTreeSet::new(), senders: BTreeSet::new() };
-
     fn contains(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         self.all || !is_private(ip) || self.configured.contains(&ip) || self.senders.contains(&ip)
@@ -180,7 +179,7 @@ mod tests {
 
     #[test]
     fn exemption_covers_one_address_in_both_notations() {
-        let mut exemptions = Exemptions::NONE;
+        let mut exemptions = Exemptions::default();
         insert(&mut exemptions.senders, ip("::ffff:10.0.0.2"));
         insert(&mut exemptions.configured, ip("fd00::2"));
         for exempt in ["10.0.0.2", "::ffff:10.0.0.2", "fd00::2", "44.1.0.1", "127.0.0.1", "::1"] {
@@ -193,7 +192,7 @@ mod tests {
 
     #[test]
     fn flood_of_senders_is_bounded_and_evicts_no_configured_address() {
-        let mut exemptions = Exemptions::NONE;
+        let mut exemptions = Exemptions::default();
         insert(&mut exemptions.configured, ip("10.0.0.0"));
         let flood = (0..2 * MAX_EXEMPT as u32).map(|n| Ipv4Addr::from_bits(10 << 24 | n));
         flood.for_each(|ip| insert(&mut exemptions.senders, ip.into()));

@@ -10,7 +10,7 @@ mod deliveries;
 use std::time::Instant;
 use std::{
     any::Any,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -22,6 +22,7 @@ use n0_future::time::Instant;
 use tokio::sync::watch;
 
 pub(crate) use self::deliveries::{DEAD_TIME, Deliveries, Losses, Stall};
+use crate::per_process::PerProcess;
 
 /// How long a path stays muted. Origin: the peer abandons it after a keep-alive interval and an idle
 /// timeout, 20 s in all. If it has not, it has no other path.
@@ -29,7 +30,7 @@ const MUTE_TIME: Duration = Duration::from_secs(25);
 
 /// Changes whenever a stalled or dead path sends. It is global, because a controller is not told its
 /// endpoint.
-static STALLS: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+static STALLS: PerProcess<watch::Sender<()>> = PerProcess::new();
 
 /// What happens to a connection whose direct path drops large packets.
 #[derive(Debug, Clone, Copy)]

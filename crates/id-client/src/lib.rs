@@ -68,6 +68,7 @@ pub mod local;
 pub mod memory;
 mod misdial;
 mod names;
+mod per_process;
 mod quic;
 mod start_node;
 mod target;
@@ -132,6 +133,7 @@ pub mod internals {
         names::{
             Directory, MAX_KNOWN, NameError, NameMatch, Purpose, is_called, is_id, taken_name,
         },
+        per_process::PerProcess,
         quic::{for_questions, limited_transport},
         start_node::StartNode,
         target::start::Need,

@@ -1,14 +1,13 @@
-//! The state of one process. A forked child inherits neither its parent's threads nor usable locks,
-//! so it leaks the parent's state and creates its own.
+//! The state of one process, which a forked child creates anew.
 
 use std::{
     future::poll_fn,
     net::SocketAddr,
     pin::pin,
-    process,
     sync::{Mutex, OnceLock},
 };
 
+use id_discovery::daemon::PerProcess;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
@@ -18,15 +17,12 @@ use tokio_util::{
 use crate::{lock, log::LogQueue};
 
 /// The runtime, log queue and nodes of a process.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Process {
-    pid: u32,
     runtime: OnceLock<Runtime>,
     pub(crate) logs: LogQueue,
     nodes: Mutex<Nodes>,
     ports: Mutex<Vec<Port>>,
-    /// The state of the next descendant. It is only ever set in a forked child.
-    child: OnceLock<Box<Self>>,
 }
 
 /// The tasks of a process's nodes.
@@ -55,13 +51,8 @@ pub(crate) struct HeldPorts {
 impl Process {
     /// Returns the state of the calling process.
     pub(crate) fn current() -> &'static Self {
-        static FIRST: OnceLock<Process> = OnceLock::new();
-        let pid = process::id();
-        let mut latest = FIRST.get_or_init(|| Self::new(pid));
-        while latest.pid != pid || latest.child.get().is_some() {
-            latest = latest.child.get_or_init(|| Box::new(Self::new(pid)));
-        }
-        latest
+        static CURRENT: PerProcess<Process> = PerProcess::new();
+        &CURRENT
     }
 
     /// Returns the stop signal of a new node, and a token that its task holds until it has left.
@@ -87,17 +78,6 @@ impl Process {
             lock(&self.ports).iter().filter(is_leaving).map(|port| port.freed.clone()).collect();
         for freed in leaving {
             freed.cancelled().await;
-        }
-    }
-
-    fn new(pid: u32) -> Self {
-        Self {
-            pid,
-            runtime: OnceLock::new(),
-            logs: LogQueue::default(),
-            nodes: Mutex::default(),
-            ports: Mutex::default(),
-            child: OnceLock::new(),
         }
     }
 }

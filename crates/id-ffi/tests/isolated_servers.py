@@ -3,6 +3,7 @@
 import json
 import os
 import sys
+import urllib.error
 import urllib.request
 
 from id_discovery import EventKind
@@ -47,7 +48,13 @@ class Tests(IsolatedCase):
         )
         server.expect("Listening at")
         web = self.watcher.find(role="web")
-        self.assertEqual(json.loads(self.get("/find/web")), {"id": web.id, "address": f"{web.ip}:8000"})
+        try:
+            found = json.loads(self.get("/find/web"))
+        except urllib.error.HTTPError as error:
+            server.kill()
+            error.add_note("".join(server.output))
+            raise
+        self.assertEqual(found, {"id": web.id, "address": f"{web.ip}:8000"})
         server.process.terminate()
         while (event := next(self.events)).kind != EventKind.LEFT or event.peer.id != web.id:
             self.assertNotEqual(event.kind, EventKind.LOST)

@@ -31,7 +31,10 @@ use super::{
     mux::{Mux, Proxy},
     preset::{has_relay, is_hub_addr, warn_of},
 };
-use crate::clock::{Instant, sleep_until};
+use crate::{
+    clock::{Instant, sleep_until},
+    per_process::PerProcess,
+};
 
 /// How long iroh may take to connect to the multiplexer. Origin: this equals iroh's own timeout for
 /// a relay connection.
@@ -43,7 +46,7 @@ static ALL_HUBS: LazyLock<RelayUrl> =
 
 /// The locators of all endpoints that have this lookup service. A global list is needed because
 /// iroh offers no way to get an endpoint's services.
-static LOCATORS: Mutex<Vec<Locator>> = Mutex::new(Vec::new());
+static LOCATORS: PerProcess<Mutex<Vec<Locator>>> = PerProcess::new();
 
 /// An endpoint's id and the memory address of its secret key. The address distinguishes endpoints
 /// that were bound with the same key.

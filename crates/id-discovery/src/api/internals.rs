@@ -1,5 +1,6 @@
 //! The internals that `id-node` and `id-cli` use. They may change in any release.
 
+pub use id_client::internals::PerProcess;
 pub use id_core::{
     Bucket, Entitlements, Rate, at_relays,
     membership::{self, stated},

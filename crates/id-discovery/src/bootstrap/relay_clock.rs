@@ -7,6 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use id_client::internals::PerProcess;
 use id_proto::iroh_base::PublicKey;
 use iroh::{Endpoint, RelayUrl, Watcher, dns::DnsResolver};
 use reqwest::{
@@ -76,7 +77,7 @@ async fn request_time(endpoint: &Endpoint, relay: &RelayUrl) -> Option<SystemTim
 }
 
 fn proxies() -> MutexGuard<'static, Proxies> {
-    static PROXIES: Mutex<Proxies> = Mutex::new(Proxies::new());
+    static PROXIES: PerProcess<Mutex<Proxies>> = PerProcess::new();
     PROXIES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -12,7 +12,6 @@ pub(crate) mod records;
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::LazyLock,
     time::Duration,
 };
 
@@ -20,6 +19,7 @@ use futures::{
     FutureExt, TryFutureExt,
     future::{BoxFuture, select_ok},
 };
+use id_client::internals::PerProcess;
 use iroh::dns::{BoxIter, DnsError, DnsResolver, Resolver, TxtRecordData};
 use n0_error::{AnyError, e};
 
@@ -50,7 +50,7 @@ impl IpVersion {
 /// Returns the uncached addresses of `host` for one IP version. This takes half as many queries as
 /// an endpoint's lookup, which covers both versions.
 pub(crate) async fn lookup_version(host: &str, version: IpVersion) -> Result<Vec<IpAddr>, String> {
-    static CALLS: LazyLock<AddressCache> = LazyLock::new(AddressCache::default);
+    static CALLS: PerProcess<AddressCache> = PerProcess::new();
     CALLS.clear();
     CALLS.lookup(host, Some(version)).await
 }

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use id_client::internals::PerProcess;
 use id_core::{Counts, Role};
 use id_proto::{PeerEvent, RegisterError, version::META_ALPN};
 use iroh::{
@@ -191,7 +192,7 @@ impl fmt::Debug for Filter {
 }
 
 /// The [`mark`]s of the endpoints on which a node runs.
-static TAKEN: Mutex<Vec<usize>> = Mutex::new(Vec::new());
+static TAKEN: PerProcess<Mutex<Vec<usize>>> = PerProcess::new();
 
 /// A guard that reserves an endpoint for one node.
 #[derive(Debug)]
