@@ -30,6 +30,9 @@ const OPEN_BOUND: Duration = Duration::from_secs(90);
 const OVERTIME: Duration = Duration::from_secs(15);
 /// The time in which a path must become direct. Origin: the manual allows three minutes.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(200);
+/// The age from which a direct connection has a path through the hub too. Origin: iroh tries to open
+/// it every 333 ms, and took up to 1.1 s on a busy machine.
+const ESTABLISHED: Duration = Duration::from_secs(3);
 /// The bytes that a download carries in each direction.
 const DOWNLOAD_LEN: usize = 200_000;
 /// The same for the other transfers. It fills several packets of any size.
@@ -151,8 +154,11 @@ fn open_sessions(world: &World, cell: Cell) -> Result<Vec<Session>> {
         if cell.can_be_direct(&session) {
             session.await_direct(world, Instant::now() + DIRECT_TIMEOUT)?;
         }
-        // Lets the path discover that large packets pass.
-        session.echo(SHORT_LEN, Instant::now() + PATIENCE)?;
+        // Lets the path discover that large packets pass, and iroh open the path through the hub.
+        let opened = Instant::now();
+        while opened.elapsed() < ESTABLISHED {
+            session.echo(SHORT_LEN, Instant::now() + PATIENCE)?;
+        }
         Ok(session)
     };
     [PEER, HUB].into_iter().filter(|it| *it == PEER || *it == cell.host).map(open).collect()
