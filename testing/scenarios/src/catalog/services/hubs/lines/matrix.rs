@@ -1,7 +1,7 @@
 //! Each fault of a line, at the start or later, at a member or at the hub.
 //!
-//! The invariant: after the fault, new connections carry a download within 30 s, and those that were
-//! open within 90 s. They still work after `doctor` has run. When the fault ends, all of them become
+//! The invariant: after the fault, new connections carry a download within 30 s, and open connections
+//! within 90 s. After `doctor` has run, both kinds work within 30 s. When the fault ends, all become
 //! direct again. `doctor` names the true cause in nine of ten cells, and a false one in none.
 
 use std::{
@@ -123,12 +123,12 @@ fn play(world: &mut World, cell: Cell) -> Result<(Row, Diagnosis)> {
     world.network().set_fault(cell.host, Some(cell.fault))?;
     let (start, mut row) = (Instant::now(), Row::default());
     restarted.into_iter().try_for_each(|host| world.start(host, &[]))?;
-    transfer(world, cell, start, DOWNLOAD_LEN, &mut sessions, &mut row);
+    transfer(world, cell, start, (DOWNLOAD_LEN, OPEN_BOUND), &mut sessions, &mut row);
 
     let diagnosis = diagnosis::judge(&world.doctor(MEMBER, &[])?.json, cell.fault, cell.host);
     row.figures.push(diagnosis.to_string());
     // A node that tries the direct path again must not fall for it.
-    transfer(world, cell, Instant::now(), SHORT_LEN, &mut sessions, &mut row);
+    transfer(world, cell, Instant::now(), (SHORT_LEN, BOUND), &mut sessions, &mut row);
     ensure!(world.network().traffic(cell.host)?.n_dropped > 0, "the fault has dropped nothing");
 
     world.network().set_fault(cell.host, None)?;
@@ -170,13 +170,13 @@ fn transfer(
     world: &World,
     cell: Cell,
     start: Instant,
-    len: usize,
+    (len, open_bound): (usize, Duration),
     sessions: &mut Vec<Session>,
     row: &mut Row,
 ) {
     let mut pairs = vec![(MEMBER, PEER), (PEER, MEMBER), (MEMBER, HUB)];
     pairs.extend((cell.host == HUB).then_some((PEER, HUB)));
-    let [new_end, open_end] = [BOUND, OPEN_BOUND].map(|it| start + it + OVERTIME);
+    let [new_end, open_end] = [BOUND, open_bound].map(|it| start + it + OVERTIME);
     let timed = move |session: Result<Session>| session.map(|it| (it, start.elapsed()));
     thread::scope(|scope| {
         let open = |pair| scope.spawn(move || timed(Session::open(world, pair, len, new_end)));
@@ -184,7 +184,7 @@ fn transfer(
         let new: Vec<_> = pairs.into_iter().map(open).collect();
         let old: Vec<_> = sessions.drain(..).map(reuse).collect();
         for (what, bound, threads) in
-            [("a new connection", BOUND, new), ("an open connection", OPEN_BOUND, old)]
+            [("a new connection", BOUND, new), ("an open connection", open_bound, old)]
         {
             let times = threads.into_iter().map(|thread| {
                 let (session, took) = thread.join().ok().context("a thread has panicked")??;
