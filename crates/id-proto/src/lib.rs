@@ -39,6 +39,8 @@ mod peer_name;
 mod portable;
 mod query;
 #[cfg(feature = "service")]
+mod receipt;
+#[cfg(feature = "service")]
 mod reconcile;
 mod request_error;
 mod seed;
@@ -104,6 +106,8 @@ pub use query::{
     About, ErrorCode, ErrorResponse, MetaResponse, PeerEntry, PeersPage, SealedEntry, Source,
     StatusReport, WhoamiResponse,
 };
+#[cfg(feature = "service")]
+pub use receipt::{HeldSecret, Inquiry, Nonce, Receipt, ReceiptRequest, RollCallRequest};
 #[cfg(feature = "service")]
 pub use reconcile::{IdRange, PartSummary, RangeQuery, RangeSummary, ReconcileRequest};
 pub use request_error::{AskError, FailKind};

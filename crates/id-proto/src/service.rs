@@ -21,6 +21,7 @@ use crate::{
     network::MembershipProof,
     paths::{PathsRequest, RoutesRequest},
     query::MetaResponse,
+    receipt::{ReceiptRequest, RollCallRequest},
     reconcile::ReconcileRequest,
     roster::{BucketDigests, Summary},
     snapshot::SnapshotRequest,
@@ -150,6 +151,12 @@ service! {
         /// Requests the peer list and all its later changes, in pages of
         /// [`WatchItem`](crate::WatchItem)s.
         Watch(WatchRequest) => mpsc,
+        /// Requests the [`Receipt`](crate::Receipt)s of the server and of its peers, in pages as
+        /// they arrive. Requires read access to the node's data directory.
+        RollCall(RollCallRequest) => mpsc,
+        /// Requests the server's [`Receipt`](crate::Receipt). The response is one page with it as
+        /// its only item.
+        Receipt(ReceiptRequest) => mpsc,
     }
 }
 

@@ -46,7 +46,7 @@ pub enum ProtocolVersion {
     V13 = 13,
     /// Adds `Snapshot`.
     V14 = 14,
-    /// Adds `Beacon` and `Watch`.
+    /// Adds `Beacon`, `Watch`, `RollCall`, `Receipt`.
     V15 = 15,
 }
 
@@ -136,6 +136,8 @@ pub const REGISTRY: &[WireEnum] = &[
             "Snapshot",
             "Beacon",
             "Watch",
+            "RollCall",
+            "Receipt",
         ],
     },
     WireEnum {
@@ -181,4 +183,5 @@ pub const REGISTRY: &[WireEnum] = &[
     WireEnum { name: "SyncItem", variants: &["Header", "Record", "Keyring"] },
     WireEnum { name: "SnapshotItem", variants: &["Held", "Age", "Status", "State"] },
     WireEnum { name: "WatchItem", variants: &["Status", "Peer", "Missed"] },
+    WireEnum { name: "ReceiptBody", variants: &["V1"] },
 ];

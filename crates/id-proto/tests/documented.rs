@@ -116,6 +116,17 @@ fn spec_names_keyring_domain() {
 }
 
 #[test]
+fn spec_names_receipt_domain() {
+    let domain = "id-receipt-v1:";
+    assert!(read("protocol.md").contains(&format!("`{domain}`")));
+    let receipt = vectors::RECEIPT.bytes();
+    let (signature, body) = receipt.split_at(64);
+    let signed =
+        SecretKey::from_bytes(&[1; 32]).sign(&[domain.as_bytes(), &[7; 16], body].concat());
+    assert_eq!(signature, signed.to_bytes());
+}
+
+#[test]
 fn spec_names_roster_domains() {
     let doc = read("protocol.md");
     let roster = blake3::hash(&vectors::RECORD_FOUND.bytes());

@@ -8,6 +8,8 @@ mod beacon;
 mod list_all;
 #[path = "golden/paths.rs"]
 mod paths;
+#[path = "golden/receipts.rs"]
+mod receipts;
 #[path = "golden/reconcile.rs"]
 mod reconcile;
 #[path = "golden/roster.rs"]
@@ -572,6 +574,7 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         snapshot::CASES,
         beacon::CASES,
         watch::CASES,
+        receipts::CASES,
     ]
     .into_iter()
     .flatten()
@@ -633,7 +636,7 @@ fn every_request_number_round_trips() {
         assert_eq!(request.encode(), bytes, "{variant}");
         numbers.insert(number);
     }
-    assert!(numbers.into_iter().eq(0..29));
+    assert!(numbers.into_iter().eq(0..31));
 }
 
 #[test]

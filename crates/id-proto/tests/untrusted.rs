@@ -128,6 +128,8 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_SNAPSHOT_HELD,
             &vectors::REQUEST_BEACON,
             &vectors::REQUEST_WATCH,
+            &vectors::REQUEST_ROLL_CALL,
+            &vectors::REQUEST_RECEIPT,
         ],
     },
     Decoder {
@@ -203,6 +205,13 @@ const DECODERS: &[Decoder] = &[
         variant_at: 0,
         wire_enum: "WatchItem",
         accepts: &[&vectors::WATCH_STATUS, &vectors::WATCH_PEER, &vectors::WATCH_MISSED],
+    },
+    Decoder {
+        decode: |bytes| id_proto::Receipt::decode(bytes).map(drop),
+        limit: MAX_SIGNED_LEN,
+        variant_at: 64,
+        wire_enum: "ReceiptBody",
+        accepts: &[&vectors::RECEIPT],
     },
     Decoder {
         decode: |bytes| IntroducersReport::decode(bytes).map(drop),

@@ -11,10 +11,10 @@ use std::io;
 use id_fuzz::{
     ABOUT, ADMISSION_FILE, ANNOUNCEMENT, ANSWER, CONFIG, Corpus, DHT_RECORD, DHT_REPLY, DNS_QUERY,
     DNS_RECORD, EXPLANATION, GATE, GOSSIP_FRAME, GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING,
-    LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, PORTABLE_VALUE, RANGE_SUMMARY, REMEMBERED_PEERS,
-    REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD,
-    RUNTIME_FILE, SERVICE_DECLARATION, SERVICE_MESSAGE, SNAPSHOT_ITEM, STATUS_REPORT,
-    SYNC_RESPONSE, TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target, WATCH_ITEM,
+    LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, PORTABLE_VALUE, RANGE_SUMMARY, RECEIPT,
+    REMEMBERED_PEERS, REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION,
+    ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE, SERVICE_DECLARATION, SERVICE_MESSAGE, SNAPSHOT_ITEM,
+    STATUS_REPORT, SYNC_RESPONSE, TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target, WATCH_ITEM,
 };
 use id_node::untrusted::{mdns_answer, targets_file};
 use id_proto::{Network, iroh_base::SecretKey};
@@ -59,6 +59,8 @@ fn seeds() -> Vec<Seed> {
     seeds.extend(of(REQUEST, &[&vectors::REQUEST_WATCH]));
     let items = [&vectors::WATCH_STATUS, &vectors::WATCH_PEER, &vectors::WATCH_MISSED];
     seeds.extend(of(WATCH_ITEM, &items));
+    seeds.extend(of(REQUEST, &[&vectors::REQUEST_ROLL_CALL, &vectors::REQUEST_RECEIPT]));
+    seeds.extend(of(RECEIPT, &[&vectors::RECEIPT]));
     seeds.push((PORTABLE_VALUE.name, b"\x81\x80\x80\x80\x80\x00\x01\x01a\x00\x01\x07\x00".into()));
     seeds
 }
@@ -70,7 +72,7 @@ fn of(target: Target, vectors: &[&Vector]) -> Vec<Seed> {
 /// Returns one gossip frame of each kind, and one notice of each.
 fn frames() -> Vec<Seed> {
     let (peer, hash) = (SecretKey::from_bytes(&[4; 32]).public(), *blake3::hash(&[]).as_bytes());
-    let id = peer.as_bytes();
+    let (id, receipt) = (peer.as_bytes(), vectors::RECEIPT.bytes());
     let frames: [&[&[u8]]; _] = [
         &[&[0, 0, 1, 8, 0, 1, 0, 8, 8, 8, 8, 7]],
         &[&[0, 1], id, &[0, 3]],
@@ -87,6 +89,8 @@ fn frames() -> Vec<Seed> {
         &[&[1, 3, 0, 2]],
         &[&[1, 3, 0, 3, 0, 10, 0, 0, 7, 0xd1, 0x22, 1]],
         &[&[1, 3, 0, 4, 1]],
+        &[&[1, 3, 0, 10], &[7; 16], &[0xbb; 16]],
+        &[&[1, 3, 0, 11], &[7; 16], &[1, 0x84, 1], &receipt],
     ];
     frames.iter().map(|parts| (GOSSIP_FRAME.name, parts.concat())).collect()
 }

@@ -129,6 +129,8 @@ pub const RANGE_SUMMARY: Target = Target::new("range_summary", 16 * 13, wire::ra
 pub const SNAPSHOT_ITEM: Target = Target::new("snapshot_item", 2048, wire::snapshot_item);
 /// An item of a response to `Watch`.
 pub const WATCH_ITEM: Target = Target::new("watch_item", 8192, wire::watch_item);
+/// A node's signed list of its secrets, in a roll call.
+pub const RECEIPT: Target = Target::new("receipt", id_proto::limits::MAX_SIGNED_LEN, wire::receipt);
 /// A frame of HyParView or Plumtree, or a notice.
 pub const GOSSIP_FRAME: Target = Target::new("gossip_frame", 4096, gossip::frame);
 /// A value of nested types, for the decoder that 32-bit machines use in place of postcard's.
@@ -173,6 +175,7 @@ pub const TARGETS: &[Target] = &[
     RANGE_SUMMARY,
     SNAPSHOT_ITEM,
     WATCH_ITEM,
+    RECEIPT,
     GOSSIP_FRAME,
     PORTABLE_VALUE,
 ];

@@ -5,9 +5,9 @@ use std::sync::LazyLock;
 use id_proto::{
     About, BlobKey, BlobName, DecodeError, DiscoverReport, DiscoverRequest, ErrorCode, Explanation,
     GossipMessage, IntroducersReport, Leave, MetaRequest, MetaResponse, NameChange, NamedBlob,
-    NamedFile, PeerAnnouncement, PeerEntry, RangeSummary, SecretChange, Signed, SignedAnnouncement,
-    SignedKeyring, SnapshotItem, StatedPeer, Statement, StatusReport, TagSet, Tags, Unverified,
-    UnverifiedAnnouncement, UnverifiedLeave, WatchItem,
+    NamedFile, PeerAnnouncement, PeerEntry, RangeSummary, Receipt, SecretChange, Signed,
+    SignedAnnouncement, SignedKeyring, SnapshotItem, StatedPeer, Statement, StatusReport, TagSet,
+    Tags, Unverified, UnverifiedAnnouncement, UnverifiedLeave, WatchItem,
     iroh_base::{SecretKey, TransportAddr},
     limits::{
         DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUTS, INTERVAL_SECS, MAX_ADDRS, MAX_AGENT_LEN,
@@ -127,6 +127,19 @@ pub(crate) fn watch_item(bytes: &[u8]) -> Outcome {
         return Refused;
     };
     assert_eq!(WatchItem::decode(&item.encode()), Ok(item));
+    Understood
+}
+
+pub(crate) fn receipt(bytes: &[u8]) -> Outcome {
+    let Ok(receipt) = Receipt::decode(bytes) else {
+        return Refused;
+    };
+    is_strict(bytes, Receipt::decode);
+    assert!(bytes.len() <= MAX_SIGNED_LEN && receipt.bytes() == bytes);
+    // The seed is signed for another nonce.
+    assert!(receipt.verify(&[0; 16]).is_err());
+    let signed = Receipt::sign(receipt.secrets(), &[0; 16], &KEY);
+    assert_eq!((signed.verify(&[0; 16]), Receipt::decode(signed.bytes())), (Ok(()), Ok(signed)));
     Understood
 }
 

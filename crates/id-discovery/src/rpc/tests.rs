@@ -162,7 +162,7 @@ async fn assert_lives(connection: &Connection) {
 async fn unknown_request_is_unsupported_and_keeps_connection() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
-        for later in [&[29][..], &[99, 1, 2, 3], &[0xff, 0xff, 0xff, 0xff, 0x0f]] {
+        for later in [&[31][..], &[99, 1, 2, 3], &[0xff, 0xff, 0xff, 0xff, 0x0f]] {
             assert_error(&call(&connection, &frame(later)).await, ErrorCode::Unsupported);
         }
         assert_lives(&connection).await;

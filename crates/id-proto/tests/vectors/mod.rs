@@ -6,6 +6,7 @@
 mod beacon;
 mod list_all;
 mod paths;
+mod receipts;
 mod reconcile;
 mod roster;
 mod snapshot;
@@ -16,7 +17,8 @@ use Part::{Field, Variant, Whole};
 use data_encoding::HEXLOWER;
 
 pub(crate) use self::{
-    beacon::*, list_all::*, paths::*, reconcile::*, roster::*, snapshot::*, tags::*, watch::*,
+    beacon::*, list_all::*, paths::*, receipts::*, reconcile::*, roster::*, snapshot::*, tags::*,
+    watch::*,
 };
 
 /// One example of a wire type.
@@ -198,6 +200,9 @@ pub(crate) static ALL: &[&Vector] = &[
     &WATCH_STATUS,
     &WATCH_PEER,
     &WATCH_MISSED,
+    &REQUEST_ROLL_CALL,
+    &REQUEST_RECEIPT,
+    &RECEIPT,
 ];
 
 /// The example networks.
