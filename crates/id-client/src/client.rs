@@ -11,6 +11,7 @@ pub(crate) mod names;
 #[cfg(all(target_family = "wasm", target_os = "unknown"))]
 mod no_socket;
 mod paths;
+mod receipts;
 pub(crate) mod response;
 mod session;
 pub(crate) mod snapshot;

@@ -13,6 +13,7 @@ mod admission;
 mod adoption;
 mod changes;
 mod history;
+mod receipts;
 mod revocation;
 mod sharing;
 

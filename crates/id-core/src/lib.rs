@@ -13,6 +13,7 @@ pub mod keyring;
 pub mod membership;
 pub mod overlay;
 pub mod reconcile;
+pub mod roll_call;
 pub mod roster;
 pub mod standing;
 #[cfg(any(test, feature = "test-util"))]

@@ -17,6 +17,7 @@ mod names;
 pub(crate) mod networks;
 pub(crate) mod operator;
 mod paths;
+mod receipts;
 mod revoked;
 mod secrets;
 mod snapshot;
@@ -48,6 +49,7 @@ use iroh::{
     protocol::{AcceptError, IncomingFilter, IncomingFilterOutcome, ProtocolHandler},
 };
 pub(crate) use listing::MAX_SYNC_ENTRIES;
+pub(crate) use receipts::{RollCallHandle, RollCallQueues};
 pub(crate) use secrets::{ChangeRequest, SecretsHandle};
 use tokio::{
     sync::Semaphore,

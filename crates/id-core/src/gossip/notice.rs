@@ -5,22 +5,28 @@
 
 use std::net::SocketAddr;
 
-use id_proto::{MembershipProof, iroh_base::PublicKey};
+use id_proto::{MembershipProof, Nonce, iroh_base::PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::wire::PING;
 use crate::{
     membership::TableStatus,
+    roll_call::MAX_RECEIPTS,
     trust::links::{MAX_RECORDS, RosterUpdate},
 };
 
 /// Maximum number of peers in a referral. Origin: a node needs three neighbours.
 pub(super) const MAX_REFERRALS: usize = 3;
-/// Maximum number of bytes that are decoded for a notice other than a roster update. Origin: this
-/// is the length of the longest referral.
+/// Maximum number of bytes that are decoded for a notice that cannot fill its frame. Origin: this is
+/// the length of the longest referral.
 const MAX_LEN: usize = 2 + MAX_REFERRALS * PublicKey::LENGTH;
 /// The first byte of [`Notice::Roster`], which may fill its frame.
 const ROSTER: u8 = 7;
+/// The first byte of [`Notice::Receipts`], which may do so too.
+const RECEIPTS: u8 = 11;
+/// The rate-limit cost of a roll call's notices, which share a queue of their own. Origin: this cost
+/// allows 200 notices a second, with the receipts of 6,400 peers.
+const ROLL_CALL_COST: u32 = 20;
 /// The rate-limit cost of a notice that goes into a queue shared by all neighbours. A neighbour
 /// must not be able to fill that queue and so displace the news of its own revocation. Origin: this
 /// cost allows 40 notices a second, twice the rate limit of `Sync`.
@@ -57,7 +63,27 @@ pub enum Notice {
     /// The sender has joined the topic of another secret. The field proves that it holds that
     /// secret.
     Entered(MembershipProof),
+    /// Number 9, which is not assigned.
+    Unassigned(Unassigned),
+    /// The query of a [roll call](crate::roll_call).
+    RollCall {
+        /// The value that the signatures of the receipts must cover.
+        nonce: Nonce,
+        /// The tag of the secret that the nodes are to confirm.
+        awaited: [u8; 16],
+    },
+    /// Responses to the query that the receiver has sent.
+    Receipts {
+        /// The query's nonce.
+        nonce: Nonce,
+        /// Encoded [`Receipt`](id_proto::Receipt)s.
+        receipts: Vec<Vec<u8>>,
+    },
 }
+
+/// The content of a notice that can be neither sent nor decoded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unassigned {}
 
 /// The size of a neighbour set, coarse enough to change rarely. Append only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -73,7 +99,11 @@ pub enum Degree {
 impl Notice {
     /// Returns the cost for the link's rate limit, in messages.
     pub(super) fn cost(&self) -> u32 {
-        if matches!(self, Self::Roster(_) | Self::Entered(_)) { SHARED_QUEUE_COST } else { 1 }
+        match self {
+            Self::Roster(_) | Self::Entered(_) => SHARED_QUEUE_COST,
+            Self::RollCall { .. } | Self::Receipts { .. } => ROLL_CALL_COST,
+            _ => 1,
+        }
     }
 
     /// Encodes the notice as a gossip frame.
@@ -84,10 +114,22 @@ impl Notice {
     /// Decodes a frame. Returns `None` unless it contains a valid notice of a known kind.
     pub fn from_frame(frame: &[u8]) -> Option<Self> {
         let bytes = frame.strip_prefix(&PING)?;
-        let len =
-            if bytes.first() == Some(&ROSTER) { bytes.len() } else { bytes.len().min(MAX_LEN) };
+        let len = match *bytes.first()? {
+            ROSTER => bytes.len(),
+            // The number of receipts follows the nonce.
+            RECEIPTS if usize::from(*bytes.get(1 + size_of::<Nonce>())?) <= MAX_RECEIPTS => {
+                bytes.len()
+            }
+            RECEIPTS => return None,
+            _ => bytes.len().min(MAX_LEN),
+        };
         let notice = postcard::from_bytes(&bytes[..len]).ok();
-        notice.filter(|it| !matches!(it, Self::Roster(it) if it.records.len() > MAX_RECORDS))
+        notice.filter(|it| match it {
+            Self::Roster(it) => it.records.len() <= MAX_RECORDS,
+            // A padded variant number bypasses the check above.
+            Self::Receipts { .. } => bytes[0] == RECEIPTS,
+            _ => true,
+        })
     }
 }
 
@@ -131,6 +173,14 @@ mod tests {
             (update(UpdateKind::Partial, Vec::new()), [&[7, 1][..], &state, &[0]].concat()),
             (update(UpdateKind::Greeting, Vec::new()), [&[7, 2][..], &state, &[0]].concat()),
             (Notice::Entered([3; 32]), [&[8][..], &[3; 32]].concat()),
+            (
+                Notice::RollCall { nonce: [3; 16], awaited: [4; 16] },
+                [&[10][..], &[3; 16], &[4; 16]].concat(),
+            ),
+            (
+                Notice::Receipts { nonce: [3; 16], receipts: vec![vec![9, 9]] },
+                [&[11][..], &[3; 16], &[1, 2, 9, 9]].concat(),
+            ),
         ] {
             let frame = [&[1, 3, 0][..], &bytes].concat();
             assert_eq!(notice.to_frame(), frame);
@@ -173,9 +223,20 @@ mod tests {
         assert_eq!(Notice::from_frame(&frame(MAX_RECORDS + 1)), None);
     }
 
+    #[test]
+    fn long_batch_of_receipts_is_ignored() {
+        let frame = |n| Notice::Receipts { nonce: [3; 16], receipts: vec![vec![]; n] }.to_frame();
+        assert!(Notice::from_frame(&frame(MAX_RECEIPTS)).is_some());
+        for n in [MAX_RECEIPTS + 1, 128, 4000] {
+            assert_eq!(Notice::from_frame(&frame(n)), None);
+        }
+        let padded = [&PING[..], &[0x80 | RECEIPTS, 0], &frame(MAX_RECEIPTS + 1)[4..]].concat();
+        assert_eq!(Notice::from_frame(&padded), None);
+    }
+
     proptest! {
         #[test]
-        fn decoded_notice_round_trips(tail in prop::collection::vec(0_u8..9, 0..200)) {
+        fn decoded_notice_round_trips(tail in prop::collection::vec(0_u8..12, 0..200)) {
             if let Some(notice) = Notice::from_frame(&[&PING[..], &tail].concat()) {
                 prop_assert_eq!(Notice::from_frame(&notice.to_frame()), Some(notice));
             }

@@ -178,7 +178,7 @@ impl Secrets {
 
     /// Returns the keyrings that `caller` may have, the one in use first. No secret leaves the node
     /// in any other way.
-    fn keyrings_for(
+    pub(super) fn keyrings_for(
         &self,
         caller: Caller<'_>,
         proofs: &[MembershipProof],

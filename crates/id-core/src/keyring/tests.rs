@@ -399,6 +399,33 @@ fn roster_gives_secrets_to_members_only() {
 }
 
 #[test]
+fn receipt_confirms_a_secret_only_after_its_save() {
+    let (mut founder, mut member, now) = (founder(), node(2, "old"), UNIX.as_secs());
+    let revoke = RosterChange::Revoke { keys: vec![id(3)], with_members: false };
+    founder.change_roster(&revoke, &keys(1, 100), "new".to_owned(), UNIX).unwrap();
+    let held =
+        |secret, is_saved| vec![id_proto::HeldSecret { tag: network(secret).tag(), is_saved }];
+    let ask = |caller: &Secrets, server: &Secrets| {
+        let request = caller.receipt_request(&server.me, [0; 16]);
+        let proofs = [request.proof.as_slice(), &request.more_proofs].concat();
+        server.held_for(peer(&caller.me), &proofs, now)
+    };
+    assert_eq!(ask(&founder, &member), Ok(held("old", true)));
+    assert!(member.pull(&founder));
+    for is_saved in [false, true] {
+        assert_eq!(ask(&founder, &member), Ok(held("new", false)));
+        member.begin_save();
+        member.end_save(is_saved);
+    }
+    assert_eq!(ask(&founder, &member), Ok(held("new", true)));
+    for thief in [3, 9] {
+        assert_eq!(ask(&node(thief, "old"), &member), Err(Refusal::NotMember));
+        assert!(!member.is_entitled_to_newest(&id(thief), now));
+    }
+    assert!(founder.is_entitled_to_newest(&id(2), now));
+}
+
+#[test]
 fn only_the_signer_serves_unlisted_callers_during_a_change() {
     let (mut signer, mut member) = (node(1, "old"), node(2, "old"));
     let known = |_: &Network| [id(2)].into();

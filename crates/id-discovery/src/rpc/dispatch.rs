@@ -149,6 +149,8 @@ pub(super) async fn route(
         (Message::Sync(call), _) => secrets.sync(&call.inner, call.tx).await,
         (Message::Join(call), _) => secrets.join(call.inner, call.tx).await,
         (Message::ChangeRoster(call), _) => secrets.change_roster(&call.inner, call.tx).await,
+        (Message::RollCall(call), _) => secrets.roll_call(&call.inner, call.tx).await,
+        (Message::Receipt(call), _) => secrets.receipt(&call.inner, call.tx).await,
         (_, None) => Ok(()),
         (Message::Whoami(call), Some(node)) => call.tx.send(node.whoami(caller, proof)).await,
         (Message::Status(call), Some(node)) => call.tx.send(node.status(caller, proof)).await,

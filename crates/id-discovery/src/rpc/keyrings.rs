@@ -28,7 +28,7 @@ const MAX_PART: usize = MAX_RESPONSE_LEN - 64;
 /// Number of records above which a response counts as a listing. Origin: they fill about a page.
 const MAX_CHEAP_RECORDS: usize = 256;
 
-type Pages = mpsc::Sender<MetaResponse>;
+pub(super) type Pages = mpsc::Sender<MetaResponse>;
 
 /// The caller of a request, and the state that serves it.
 pub(super) struct KeyringCall<'a> {
@@ -141,11 +141,14 @@ impl KeyringCall<'_> {
         secrets.change(change).await.map_err(refused)
     }
 
-    fn is_owner(&self) -> bool {
+    pub(super) fn is_owner(&self) -> bool {
         self.networks.access().list().is_owner(&self.caller)
     }
 
-    fn secrets(&self, is_for: impl Fn(&Secrets) -> bool) -> Result<SecretsHandle, MetaResponse> {
+    pub(super) fn secrets(
+        &self,
+        is_for: impl Fn(&Secrets) -> bool,
+    ) -> Result<SecretsHandle, MetaResponse> {
         let why = "this node is not a member of any network";
         self.networks
             .secrets_for(is_for)
@@ -160,7 +163,7 @@ fn busy() -> MetaResponse {
     )
 }
 
-fn refused(refusal: Refusal) -> MetaResponse {
+pub(super) fn refused(refusal: Refusal) -> MetaResponse {
     MetaResponse::error(refusal.code(), refusal)
 }
 

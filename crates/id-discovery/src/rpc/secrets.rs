@@ -12,6 +12,7 @@ use id_proto::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::RollCallHandle;
 use crate::net::{Clock, KeyringHints};
 
 /// A change, and the channel for its result.
@@ -32,6 +33,7 @@ pub(crate) struct SecretsHandle {
     pub(crate) clock: Clock,
     pub(crate) changes: mpsc::Sender<ChangeRequest>,
     pub(crate) hints: KeyringHints,
+    pub(crate) roll_call: RollCallHandle,
 }
 
 impl SecretsHandle {
@@ -81,7 +83,7 @@ impl SecretsHandle {
         changed.await.unwrap_or(Err(Refusal::Unsaved))
     }
 
-    fn peer<'a>(&self, id: &'a PublicKey) -> Caller<'a> {
+    pub(super) fn peer<'a>(&self, id: &'a PublicKey) -> Caller<'a> {
         let view = self.view.borrow();
         Caller::Peer { id, is_known: view.entry(id).is_some() || view.gone_entry(id).is_some() }
     }

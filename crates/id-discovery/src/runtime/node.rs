@@ -13,6 +13,7 @@
 
 pub mod enrolment;
 mod reader;
+mod roll_call;
 mod standing_log;
 mod start;
 mod storage;

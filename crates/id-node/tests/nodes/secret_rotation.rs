@@ -8,7 +8,10 @@ use id_node::{
     DaemonOptions, Node, NodeConfig,
     id_client::{
         Client, FailKind,
-        id_proto::{Exclusion, Network, SecretChange, iroh_base::PublicKey, roster::RosterChange},
+        id_proto::{
+            Exclusion, Inquiry, Network, ReceiptRequest, SecretChange, iroh_base::PublicKey,
+            roster::RosterChange,
+        },
         internals::ToldKeyring,
     },
     iroh::{
@@ -70,6 +73,56 @@ async fn file_connection(by: &Endpoint, node: EndpointAddr) -> Connection {
     let mut updates = Box::pin(store.remote().observe(files.clone(), request));
     awaited("the file protocol serves", updates.next()).await.unwrap().unwrap();
     files
+}
+
+#[tokio::test]
+async fn roll_call_confirms_a_change_to_the_owner_alone() {
+    lab(async |lab| {
+        let homes = [(); 4].map(|()| tempfile::tempdir().unwrap());
+        let key = DataDir::open(homes[0].path()).unwrap().make_operator_key().unwrap();
+        let (operator, stranger) = (lab.endpoint_of(key).await, lab.endpoint().await);
+        let first = member(lab, homes[0].path(), operator.id(), &[]).await;
+        let second = member(lab, homes[1].path(), operator.id(), &[&first]).await;
+        let third = member(lab, homes[2].path(), operator.id(), &[&second]).await;
+        // It does not follow the operator.
+        let wary = member(lab, homes[3].path(), stranger.id(), &[&third]).await;
+        let nodes = [first, second, third, wary];
+        all_know_all(&nodes).await;
+        let [first, second, third, wary] = nodes;
+        let both = change(&operator, &first, &private("old"), SecretChange::Add(None)).await;
+        let awaited = both.accepted()[0].tag();
+        let connect = async |by: &Endpoint, network: Network| {
+            let client = Client::new(by.clone()).with_network(network);
+            client.connect(first.endpoint().addr()).await.unwrap()
+        };
+
+        let (max_age, wait) = (Duration::ZERO, Duration::from_secs(30));
+        let inquiry = Inquiry { awaited, max_age, wait, awaits_save: true };
+        let mut batches = connect(&operator, both.clone()).await.roll_call(inquiry).boxed();
+        let mut expected: Vec<_> = [&first, &second, &third].map(|it| (it.id(), true)).into();
+        expected.push((wary.id(), false));
+        while !expected.is_empty() {
+            for receipt in batches.try_next().await.unwrap().expect("a receipt is missing") {
+                let response = (receipt.author(), receipt.confirms(awaited));
+                assert_ne!(response, (wary.id(), true));
+                expected.retain(|it| *it != response);
+            }
+        }
+
+        let holder = connect(&stranger, both.clone()).await;
+        let refused = holder.roll_call(inquiry).try_concat().await;
+        assert_eq!(refused.unwrap_err().kind, FailKind::NotOperator);
+        let request = |network: Network| ReceiptRequest {
+            proof: Some(network.prove(&stranger.id(), &first.id())),
+            more_proofs: Vec::new(),
+            nonce: [7; 16],
+        };
+        let refused = holder.receipt(request(private("wrong"))).await;
+        assert_eq!(refused.unwrap_err().kind, FailKind::NotMember);
+        let receipt = holder.receipt(request(both)).await.unwrap();
+        assert!(receipt.verify(&[7; 16]).is_ok() && receipt.confirms(awaited));
+    })
+    .await;
 }
 
 #[tokio::test]

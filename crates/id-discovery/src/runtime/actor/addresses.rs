@@ -23,6 +23,11 @@ impl Actor {
             }
             Notice::Roster(update) => self.note_keyring(KeyringHint::Update(by, update)),
             Notice::Entered(proof) => self.step(Input::Proof(by, proof)),
+            Notice::RollCall { .. } | Notice::Receipts { .. } => {
+                if let Some(secrets) = self.responder.secrets.get() {
+                    secrets.roll_call.offer(by, notice);
+                }
+            }
             Notice::Degree(_) | Notice::Pace { .. } => {}
         }
     }

@@ -17,13 +17,15 @@ use tracing::warn;
 use super::{
     Node, SecretSettings, Served,
     enrolment::{self, Enrolled, Search},
-    fresh_secret, storage,
+    fresh_secret,
+    roll_call::RollCallTask,
+    storage,
     task::{Parts, TrustTask},
 };
 use crate::{
     gossip::AppTopics,
     net::{Advertiser, Clock, Supervisor, hubs::RelayCounts},
-    rpc::SecretsHandle,
+    rpc::{RollCallHandle, SecretsHandle},
     runtime::{
         ClaimedHost, EventSender, Instance, NodeConfig, NodeError, StartOptions, gate::Gate,
     },
@@ -195,8 +197,11 @@ impl Prepared {
 
         let (changes, change_queue) = mpsc::channel(MAX_REQUESTS);
         let (published, secrets) = watch::channel(secrets);
+        let (roll_call, roll_call_queues) = RollCallHandle::new(endpoint.secret_key().clone());
+        let roll_calls = RollCallTask::new(host.clone(), node.clone(), secrets.clone());
+        let clock = host.clock;
         let handle =
-            SecretsHandle { secrets, view: view.clone(), clock: host.clock, changes, hints };
+            SecretsHandle { secrets, view: view.clone(), clock, changes, hints, roll_call };
         slot.get_or_init(|| handle.clone());
         if context.role == Role::Member {
             host.networks.add_secrets(handle.clone());
@@ -211,8 +216,12 @@ impl Prepared {
         };
         let task = TrustTask::new(parts, trust);
         let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
-        let task =
-            host.supervisor.spawn("secrets", task.run(request_queue, change_queue, hint_queue));
+        let task = host.supervisor.spawn("secrets", async move {
+            tokio::select! {
+                () = task.run(request_queue, change_queue, hint_queue) => {}
+                never = roll_calls.run(roll_call_queues) => match never {},
+            }
+        });
         let hubs = context.addresses.hubs.hubs.clone().filter(|_| is_private).map(|hubs| {
             let task = crate::runtime::hubs::HubTask {
                 hubs,
