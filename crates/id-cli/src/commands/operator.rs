@@ -2,6 +2,7 @@
 
 mod hubs;
 mod members;
+mod receipts;
 mod spread;
 
 use std::{
@@ -36,7 +37,7 @@ use crate::{
     stderr as messages,
 };
 
-/// Interval at which the local node is polled while a change propagates to the other nodes.
+/// Minimum interval between two polls of the local node while a change propagates.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of requests to the local node.
 const TIMEOUT: Duration = Duration::from_secs(10);

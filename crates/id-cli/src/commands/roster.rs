@@ -49,6 +49,7 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
         RosterCommand::Members(args) => match args.change {
             None => {
                 let (presence, secrets) = Presence::of(operator).await?;
+                let secrets = operator.with_confirmations(secrets).await?;
                 let listing = Listing::new(operator.roster()?, &secrets, &presence);
                 let text = if args.json { listing.members_json()? } else { listing.members() };
                 stdout().write_all(text.as_bytes())?;

@@ -85,7 +85,7 @@ impl Operator {
     }
 
     async fn status(&self, is_json: bool) -> Result<Exit> {
-        let secrets = self.ask().await?;
+        let secrets = self.ask_all().await?;
         let lacking = secrets.reasons(&self.client, &secrets).await;
         match is_json {
             true => writeln!(stdout(), "{}", to_json(&secrets, &lacking)?)?,
@@ -114,6 +114,7 @@ impl Operator {
             messages::note("the new secret is discarded");
             return Ok(Exit::Ok);
         }
+        let secrets = if is_sure { secrets } else { self.with_confirmations(secrets).await? };
         let lacking = secrets.lacking();
         if !lacking.is_empty() && !is_sure {
             let names: Vec<_> = lacking.iter().map(|id| secrets.label(id)).collect();

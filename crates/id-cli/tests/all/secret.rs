@@ -117,6 +117,50 @@ async fn invited_node_is_healthy_after_rotation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn change_is_confirmed_only_once_every_member_has_saved_it() {
+    let homes = [0; 4].map(|_| tempfile::tempdir().unwrap());
+    let paths = homes.each_ref().map(|home| home.path().join("share/id-node"));
+    let dirs = paths.each_ref().map(|path| Arc::new(DataDir::open(path).unwrap()));
+    let operator = dirs[0].make_operator_key().unwrap().public();
+    let mut nodes = vec![member(dirs[0].clone(), operator, None).await];
+    for dir in &dirs[1..] {
+        nodes.push(member(dir.clone(), operator, nodes.last()).await);
+    }
+    note(&nodes[0], &dirs[0]);
+    let mut views = nodes[0].discovery().watch();
+    let known = views.wait_for(|view| view.entries.len() == 3);
+    drop(timeout(LIMIT, known).await.expect("they never came to know each other").unwrap());
+    let expect = |line: &str, code, said: &str| {
+        let ended = ask(homes[0].path(), &line.split(' ').collect::<Vec<_>>());
+        let all = ended.out + &ended.err;
+        assert!(ended.code == Some(code) && all.contains(said), "{line}: {:?} {all}", ended.code);
+    };
+    expect("secret status", 0, "used      4 of 4");
+    expect("members adopt --yes", 0, "4 members");
+    let revoke = |at: usize| format!("revoke {} --yes", nodes[at].id());
+    expect(&revoke(3), 0, "all 3 live nodes have the new secret");
+    for path in &paths[1..3] {
+        let saved = |path| id_discovery::daemon::data_dir::keyring(path).unwrap();
+        assert_eq!(saved(path), saved(&paths[0]));
+    }
+    expect("members", 0, "");
+
+    // No file can replace a directory.
+    let obstacle = paths[1].join("keyring");
+    std::fs::remove_file(&obstacle).unwrap();
+    std::fs::create_dir_all(obstacle.join("full")).unwrap();
+    expect(&(revoke(2) + " --timeout 3"), 3, "it has not saved it");
+    expect("secret status", 3, "used      1 of 2");
+    expect("members", 3, "without the new secret on disk");
+    std::fs::remove_dir_all(&obstacle).unwrap();
+    expect(&revoke(2), 0, "all 2 live nodes have the new secret");
+    expect("secret status", 0, "used      2 of 2");
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn untrusted_operator_cannot_rotate_or_revoke() {
     let homes = [0; 3].map(|_| tempfile::tempdir().unwrap());
     let dirs = homes

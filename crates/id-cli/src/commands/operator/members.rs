@@ -1,5 +1,5 @@
-//! Determines which secrets each node holds, from the announcements that it signed in each secret's
-//! network. A node counts as holding a secret only once it announces that it has saved it to disk.
+//! Determines which secrets each node holds, from the receipts of a roll call. A node counts as
+//! holding a secret only once it confirms that it has saved it to disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,8 +12,8 @@ use futures::{TryStreamExt, future::join_all};
 use id_client::{
     AskError, Client, FailKind, MAX_ENTRIES, Session,
     id_proto::{
-        Keyring, Network, NetworkTag, PeerState, SecretState, SignedAnnouncement, SignedKeyring,
-        SyncRequest, hub,
+        HeldSecret, Keyring, Network, NetworkTag, PeerState, Receipt, SecretState,
+        SignedAnnouncement, SignedKeyring, SyncRequest, hub,
         iroh_base::{EndpointAddr, PublicKey},
         roster::{Summary, Unfinished},
     },
@@ -30,11 +30,18 @@ use crate::{
 /// longer list would be hard to read.
 const MAX_QUERIED: usize = 16;
 
+/// Maximum number of secrets with which one node is queried. Origin: it serves a burst of five
+/// requests.
+const MAX_TRIED: usize = 3;
+
 /// Maximum number of nodes named in one sentence. Origin: one or two terminal lines.
 const MAX_NAMED: usize = 5;
 
 /// The reason why a node that uses the newest secret still lacks it.
 const UNSAVED: &str = "it has not saved it, and would lose it in a restart: check its disk";
+
+/// The reason why a node that responds to other requests is not known to have the newest secret.
+const UNCONFIRMED: &str = "it has sent no receipt for it: upgrade it if it runs an older release";
 
 /// A node, and the secrets that it knows.
 #[derive(Debug, Clone)]
@@ -44,19 +51,29 @@ pub(crate) struct Member {
     pub(crate) addr: EndpointAddr,
     /// Whether it announces itself as a hub.
     pub(super) is_hub: bool,
-    /// The networks that it announces itself in; empty if it is gone.
-    pub(crate) networks: BTreeSet<NetworkTag>,
-    /// The networks whose secret it has saved, according to its last announcements.
-    pub(crate) saved: BTreeSet<NetworkTag>,
+    is_live: bool,
+    /// The version of the keyring in its last announcement.
+    keyring: Option<u64>,
+    /// The secrets that it uses and accepts; empty without a receipt.
+    held: Vec<HeldSecret>,
 }
 
 impl Member {
     fn new(name: Option<String>, addr: EndpointAddr) -> Self {
-        Self { name, addr, is_hub: false, networks: BTreeSet::new(), saved: BTreeSet::new() }
+        Self { name, addr, is_hub: false, is_live: false, keyring: None, held: Vec::new() }
     }
 
     pub(crate) fn is_live(&self) -> bool {
-        !self.networks.is_empty()
+        self.is_live
+    }
+
+    /// Returns the networks that it is known to be in; none if it is gone.
+    pub(crate) fn networks(&self) -> BTreeSet<NetworkTag> {
+        if self.is_live { self.held.iter().map(|it| it.tag).collect() } else { BTreeSet::new() }
+    }
+
+    fn has_saved(&self, tag: NetworkTag) -> bool {
+        self.held.contains(&HeldSecret { tag, is_saved: true })
     }
 }
 
@@ -78,12 +95,15 @@ pub(crate) struct Secrets {
     departed: BTreeSet<PublicKey>,
     pub(crate) unfinished: BTreeSet<Unfinished>,
     roster: Option<Roster>,
+    /// Whether the network has had more than one secret. Otherwise every live node has that one.
+    pub(super) has_changed: bool,
     /// The node's data directory.
     pub(super) data_dir: Option<PathBuf>,
 }
 
 impl Secrets {
-    /// Queries the local node, as a member of `network`.
+    /// Queries the local node, as a member of `network`. If the secret has changed, the members'
+    /// secrets are unknown until [`Self::note_receipts`].
     pub(crate) async fn ask(
         client: &Client,
         node: &Session,
@@ -116,16 +136,20 @@ impl Secrets {
             departed: BTreeSet::new(),
             unfinished,
             roster,
+            has_changed: false,
             data_dir: None,
         };
+        let removed: Vec<_> = secrets.removed().iter().rev().map(Network::tag).collect();
+        secrets.has_changed =
+            secrets.networks.len() + removed.len() > 1 || history.removed().next().is_some();
         // The data directory may still hold an older secret, if the disk is full or the secret has
         // only just changed.
-        let current = match secrets.networks.iter().any(|(it, _)| it.tag() == network.tag()) {
-            true => network.clone(),
-            false => only(secrets.newest()),
-        };
-        let current = current.formerly(secrets.removed().iter().rev().map(Network::tag));
-        let session = client.clone().with_network(current).over(node);
+        let live = || secrets.networks.iter().map(|(it, _)| it);
+        let current = live().find(|it| it.tag() == network.tag()).unwrap_or(secrets.newest());
+        let current = live().map(only).fold(only(current), Network::accepting);
+        let current = current.formerly(removed).formerly(history.removed());
+        let client = client.clone().with_network(current);
+        let session = client.over(node);
         session.note_paths().await;
         let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
         for peer in session.states().await?.into_iter().filter(|peer| is_gone(peer.state)) {
@@ -134,29 +158,24 @@ impl Secrets {
                 secrets.departed.insert(peer.entry.announcement.node_id);
             }
         }
-        for (network, _) in secrets.networks.clone() {
-            for peer in list(client, node, &network).await? {
-                secrets.note(&peer).networks.insert(network.tag());
-            }
-        }
-        // The node stays in the network of a removed secret until the members have moved to the new
-        // secret.
-        for network in secrets.removed() {
-            let listed = match list(client, node, &network).await {
-                Err(error) if error.kind == FailKind::NotMember => continue,
-                listed => listed?,
-            };
-            let newest = secrets.newest().tag();
-            for peer in listed {
-                let member = secrets.note(&peer);
-                // Ignore the stale entry of a member that moved to the new secret and then stopped.
-                if !member.is_live() && !member.saved.contains(&newest) {
-                    member.networks.insert(network.tag());
-                }
-            }
+        let only_secret = HeldSecret { tag: secrets.newest().tag(), is_saved: true };
+        let held = if secrets.has_changed { Vec::new() } else { vec![only_secret] };
+        let listed: Vec<_> = client.list_peers_over(node, MAX_ENTRIES).try_collect().await?;
+        for peer in listed {
+            let member = secrets.note(&peer.announcement);
+            (member.is_live, member.held) = (true, held.clone());
         }
         secrets.add_unseen();
         Ok(secrets)
+    }
+
+    /// Records which secrets the authors of `receipts` hold.
+    pub(super) fn note_receipts<'a>(&mut self, receipts: impl IntoIterator<Item = &'a Receipt>) {
+        for receipt in receipts {
+            if let Some(member) = self.members.get_mut(&receipt.author()) {
+                member.held = receipt.secrets().to_vec();
+            }
+        }
     }
 
     fn add_unseen(&mut self) {
@@ -172,11 +191,12 @@ impl Secrets {
     }
 
     /// Marks the nodes that were live in `before` as still live, unless they have departed since.
-    /// The local node may have left the old secret's network, and would then no longer list them.
+    /// The local node does not list them if the change has put them out of its reach.
     pub(crate) fn with_previously_live(mut self, before: Option<&Self>) -> Self {
         let members = before.iter().flat_map(|it| &it.members);
         for (id, old) in members.filter(|(id, it)| it.is_live() && !self.departed.contains(*id)) {
-            self.members.entry(*id).or_insert_with(|| old.clone()).networks.extend(&old.networks);
+            let new = || Member { held: Vec::new(), ..old.clone() };
+            self.members.entry(*id).or_insert_with(new).is_live = true;
         }
         self
     }
@@ -222,7 +242,7 @@ impl Secrets {
         let member = self.members.entry(peer.node_id);
         let member = member.or_insert_with(|| Member::new(peer.name.clone(), peer.endpoint_addr()));
         member.is_hub |= peer.tag(hub::TAG).is_some();
-        member.saved.extend((peer.keyring() != Some(Keyring::UNSAVED)).then_some(peer.network_tag));
+        member.keyring = peer.keyring();
         member
     }
 
@@ -249,8 +269,7 @@ impl Secrets {
 
     /// Returns the number of live nodes that are in `network`, and have saved its secret.
     pub(crate) fn n_holders_of(&self, network: NetworkTag) -> usize {
-        let has = |it: &&Member| it.networks.contains(&network) && it.saved.contains(&network);
-        self.members.values().filter(has).count()
+        self.members.values().filter(|it| it.is_live && it.has_saved(network)).count()
     }
 
     /// Returns the live nodes that are entitled to the newest secret but lack it.
@@ -260,7 +279,7 @@ impl Secrets {
     }
 
     fn lacks(&self, id: &PublicKey, member: &Member) -> bool {
-        !member.saved.contains(&self.newest().tag()) && self.is_entitled_to_newest(id)
+        !member.has_saved(self.newest().tag()) && self.is_entitled_to_newest(id)
     }
 
     /// Describes the live nodes that a completed change has not reached, if any.
@@ -291,8 +310,10 @@ impl Secrets {
 
     /// Describes the gone nodes that lack the newest secret, if it was ever changed.
     pub(crate) fn gone_notice(&self) -> Option<String> {
-        self.keyring.as_ref().filter(|it| it.secrets.len() > 1)?;
-        let names = self.names(|id, member| !member.is_live() && self.lacks(id, member))?;
+        let version = self.keyring.as_ref().filter(|it| it.secrets.len() > 1)?.version;
+        // A gone node sends no receipt, but may have announced the keyring before it went.
+        let is_behind = |it: &Member| !it.is_live && it.keyring < Some(version);
+        let names = self.names(|id, member| is_behind(member) && self.lacks(id, member))?;
         // Started with a secret that it has never had, a node sets its files and settings aside.
         let caution = match self.roster {
             Some(_) => "",
@@ -304,7 +325,7 @@ impl Secrets {
     /// Describes the nodes that still accept an older secret than the one in use, if any.
     pub(crate) fn old_secret_notice(&self) -> Option<String> {
         let old = || self.networks.iter().take_while(|(_, state)| *state != SecretState::Used);
-        let names = self.names(|_, it| old().any(|(old, _)| it.networks.contains(&old.tag())))?;
+        let names = self.names(|_, it| old().any(|(old, _)| it.networks().contains(&old.tag())))?;
         Some(format!("the old secret is still accepted by: {names}"))
     }
 
@@ -383,37 +404,36 @@ impl Secrets {
         let operator = keyring.map(|keyring| keyring.operator);
         let asked = self.lacking().into_iter().take(MAX_QUERIED).map(async |id| {
             let member = &self.members[&id];
-            match member.networks.contains(&self.newest().tag()) {
-                true => (id, UNSAVED.to_owned()),
-                false => (id, why(&by.ask_member(client, member).await, operator)),
+            if member.networks().contains(&self.newest().tag()) {
+                return (id, UNSAVED.to_owned());
             }
+            (id, why(member, &by.ask_member(client, member).await, operator))
         });
         join_all(asked).await
     }
 
     /// Queries a member for its keyring, using the newest secret that the member has. Under an
-    /// older secret, a member responds only to nodes that it knows.
+    /// older secret, a member responds only to nodes that it knows. Without a receipt, the secrets
+    /// are tried in turn.
     async fn ask_member(&self, client: &Client, member: &Member) -> Result<ToldKeyring, AskError> {
         let (live, removed) = (self.networks.iter().map(|(it, _)| it), self.removed());
-        let network = live.rev().chain(&removed).find(|it| member.networks.contains(&it.tag()));
-        let client = client.clone().with_network(only(network.unwrap_or(self.newest())));
-        client
-            .connect(id_client::default_route::select(member.addr.clone()))
-            .await?
-            .keyring(0)
-            .await
+        let (all, held) = (live.rev().chain(&removed), member.networks());
+        let networks: Vec<_> = match all.clone().find(|it| held.contains(&it.tag())) {
+            Some(network) => vec![network],
+            None => all.take(MAX_TRIED).collect(),
+        };
+        let session = client.connect(id_client::default_route::select(member.addr.clone())).await?;
+        let ask = |network: &Network| {
+            client.clone().with_network(only(network)).over(&session).keyring(0)
+        };
+        let mut told = ask(networks[0]).await;
+        for network in &networks[1..] {
+            if told.as_ref().is_err_and(|error| error.kind == FailKind::NotMember) {
+                told = ask(network).await;
+            }
+        }
+        told
     }
-}
-
-/// Lists the node's table for the network of one secret. The request proves only that secret, so
-/// the response reveals nothing about the other networks.
-async fn list(
-    client: &Client,
-    node: &Session,
-    network: &Network,
-) -> Result<Vec<SignedAnnouncement>, AskError> {
-    let listed = client.clone().with_network(only(network)).list_peers_over(node, MAX_ENTRIES);
-    listed.map_ok(|entry| entry.announcement).try_collect().await
 }
 
 /// Returns the remedy for a node that cannot save, from a test write in its data directory. The
@@ -451,7 +471,11 @@ fn explain(work: Unfinished) -> &'static str {
 
 /// Explains why a node lacks the new secret. `operator` is the key that added the secret, or `None`
 /// if the secret came from the settings.
-fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> String {
+fn why(
+    member: &Member,
+    told: &Result<ToldKeyring, AskError>,
+    operator: Option<PublicKey>,
+) -> String {
     match (told, operator) {
         (Err(error), _) if error.kind == FailKind::Unsupported => {
             "it supports no keyring, and stays until the old secret is removed".to_owned()
@@ -460,6 +484,7 @@ fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> Str
         (Ok(told), Some(operator)) if !told.operators.contains(&operator) => format!(
             "it doesn't trust this machine's operator-key: start it with --secret-operator {operator}, or a program with that id in `operators`"
         ),
+        (Ok(_), _) if member.held.is_empty() => UNCONFIRMED.to_owned(),
         (Ok(_), None) => "add accept-secret-file to its settings, and reload it".to_owned(),
         (Ok(_), Some(_)) => {
             "it hasn't received it yet; if it has just joined, it does with the next step"

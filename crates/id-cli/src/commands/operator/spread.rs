@@ -1,11 +1,12 @@
 //! Waits for a new secret to reach the other nodes, and reports the ones that lack it.
 
-use std::io::stderr;
+use std::{collections::BTreeMap, io::stderr, pin::pin, time::Duration};
 
 use anyhow::Result;
+use futures::TryStreamExt;
 use id_client::{
-    Session,
-    id_proto::{iroh_base::PublicKey, roster::Unfinished},
+    AskError, Session,
+    id_proto::{Inquiry, Receipt, iroh_base::PublicKey, roster::Unfinished},
 };
 use id_terminal::takes_escapes;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -15,6 +16,9 @@ use super::{GRACE, Operator, POLL_INTERVAL, Secrets};
 use crate::{doctor::RECOVERY, exit::Exit, stderr as messages};
 
 const BAR: &str = "{pos} of {len} nodes have the new secret";
+/// The age up to which a list of the live nodes can show that a change is complete. Origin: a node
+/// that starts takes about this long to be listed.
+const MAX_LIST_AGE: Duration = Duration::from_secs(1);
 
 impl Operator {
     /// Waits until all live nodes have the newest secret, and reports any node without it. If the
@@ -59,42 +63,72 @@ impl Operator {
         Ok(Exit::Unmet)
     }
 
-    /// Polls the local node until no live node lacks the secret, or until the timeout. Returns the
-    /// last response.
+    /// Collects receipts until no live node lacks the secret, or until the timeout. Returns the last
+    /// state.
     async fn follow(&self, before: Option<&Secrets>) -> Option<Secrets> {
         let (deadline, bar) = (self.changed_at + self.timeout, progress_bar());
-        let (mut last, mut session) = (None, None);
+        let (mut last, mut kept, mut receipts) = (None, None, BTreeMap::new());
         loop {
             let started_at = Instant::now();
             // The change has been applied, but may keep the node too busy to respond, so a failed
             // poll is not an error.
-            if let Ok(Some(secrets)) = timeout_at(deadline + GRACE, self.poll(&mut session)).await {
+            let polled = timeout_at(deadline + GRACE, self.poll(kept.take())).await;
+            let poll_time = started_at.elapsed();
+            if let Ok(Some((secrets, session))) = polled {
                 let secrets = last.insert(secrets.with_previously_live(before));
-                let (n, n_lacking) = (secrets.n_holders(), secrets.lacking().len());
-                if n_lacking == 0 {
+                secrets.note_receipts(receipts.values());
+                let listed_at = Instant::now();
+                let collecting = self.collect(&session, secrets, &mut receipts, &bar);
+                if let Ok(Ok(())) = timeout_at(deadline + GRACE, collecting).await {
+                    kept = Some(session);
+                }
+                // After a long wait, the list may lack nodes that have started since.
+                if secrets.lacking().is_empty() && listed_at.elapsed() < MAX_LIST_AGE {
                     break;
                 }
-                bar.set_length((n + n_lacking) as u64);
-                bar.set_position(n as u64);
             }
             if started_at >= deadline || Instant::now() >= deadline + GRACE {
                 break;
             }
             // Poll a slow node less often, so that the polls don't delay its work on the change.
-            let interval = POLL_INTERVAL.max(started_at.elapsed().min(GRACE));
-            sleep_until(deadline.min(Instant::now() + interval)).await;
+            let interval = POLL_INTERVAL.max(poll_time.min(GRACE));
+            sleep_until(deadline.min(started_at + poll_time + interval)).await;
         }
         bar.finish_and_clear();
         last
     }
 
-    /// Queries the local node. The connection is kept for the next poll, unless a request fails.
-    async fn poll(&self, kept: &mut Option<Session>) -> Option<Secrets> {
-        let session = match kept.take() {
+    /// Lists the live nodes, over the connection of the last poll if that is `kept`.
+    async fn poll(&self, kept: Option<Session>) -> Option<(Secrets, Session)> {
+        let session = match kept {
             Some(session) => session,
             None => self.client.connect(self.node.clone()).await.ok()?,
         };
-        self.ask_over(&session).await.ok().inspect(|_| *kept = Some(session))
+        Some((self.ask_over(&session).await.ok()?, session))
+    }
+
+    /// Adds arriving receipts to `secrets` and `receipts`, until no live node lacks the secret or the
+    /// local node awaits no more.
+    async fn collect(
+        &self,
+        session: &Session,
+        secrets: &mut Secrets,
+        receipts: &mut BTreeMap<PublicKey, Receipt>,
+        bar: &ProgressBar,
+    ) -> Result<(), AskError> {
+        let max_age = self.changed_at.elapsed();
+        let (awaited, wait) = (secrets.newest().tag(), self.timeout.saturating_sub(max_age));
+        let inquiry = Inquiry { awaited, max_age, wait, awaits_save: true };
+        let mut batches = pin!(self.roll_call(session, secrets, inquiry));
+        while let n_lacking @ 1.. = secrets.lacking().len() {
+            let n = secrets.n_holders();
+            bar.set_length((n + n_lacking) as u64);
+            bar.set_position(n as u64);
+            let Some(batch) = batches.try_next().await? else { break };
+            secrets.note_receipts(&batch);
+            receipts.extend(batch.into_iter().map(|it| (it.author(), it)));
+        }
+        Ok(())
     }
 }
 

@@ -68,7 +68,7 @@ struct SecretInfo {
 struct NodeInfo<'a> {
     node_id: String,
     name: Option<&'a str>,
-    /// Empty if the node is gone.
+    /// Empty if the node is gone, or has sent no receipt.
     network_tags: Vec<String>,
     /// The reason why it lacks the newest secret.
     lacks_newest: Option<&'a str>,
@@ -79,7 +79,7 @@ pub(super) fn to_json(secrets: &Secrets, lacking: &[(PublicKey, String)]) -> Res
     let nodes = secrets.members.iter().map(|(id, member)| NodeInfo {
         node_id: id.to_string(),
         name: member.name.as_deref(),
-        network_tags: member.networks.iter().map(ToString::to_string).collect(),
+        network_tags: member.networks().iter().map(ToString::to_string).collect(),
         lacks_newest: reason(id),
     });
     let infos = secrets.networks.iter();
