@@ -362,10 +362,9 @@ impl Secrets {
         now: Duration,
     ) -> Result<(), Refusal> {
         if let Some(roster) = &self.roster {
-            // Beside a roster, `members` only helps `id-cli` to resolve ids. Invited members are
-            // omitted, which keeps the keyring small.
-            let direct = roster.members(now.as_secs()).filter(|(_, it)| it.invitation.is_none());
-            keyring.members = direct.map(|(node, _)| *node).collect();
+            // Every member fetches the keyring, so a list of all would cost the square of the
+            // roster. A node that has lost its roster needs only the operators, to follow them.
+            keyring.members = roster.operators().iter().copied().collect();
         }
         keyring.members.insert(self.me);
         let Keyring { excluded, members, .. } = &mut keyring;

@@ -399,6 +399,29 @@ fn roster_gives_secrets_to_members_only() {
 }
 
 #[test]
+fn keyring_beside_a_roster_lists_only_the_operators() {
+    let (mut founder, mut member) = (founder(), node(3, "old"));
+    let change = |founder: &mut Secrets, change, fresh: &str| {
+        founder.change_roster(&change, &keys(1, 100), fresh.to_owned(), UNIX).unwrap();
+    };
+    let revoke = |seed| RosterChange::Revoke { keys: vec![id(seed)], with_members: false };
+    change(&mut founder, RosterChange::Admit((10..50).map(|it| (id(it), None)).collect()), "");
+    change(&mut founder, RosterChange::AddOperator(id(2)), "");
+    change(&mut founder, revoke(10), "new");
+    assert_eq!(founder.keyring().unwrap().members, [id(1), id(2)].into());
+    assert!(member.pull(&founder));
+
+    let (keyring, history) = (member.keyring.clone(), member.history.clone());
+    let admission = Some(Admission::to(member.roster().unwrap(), &id(3), None));
+    let persisted = PersistedSecrets { keyring, history, admission, ..Default::default() };
+    let mut damaged = Secrets::new(id(3), wanted("old", &[]), BTreeSet::new(), persisted);
+    assert!(damaged.has_lost_roster() && damaged.is_listed(&id(2), 0));
+    change(&mut founder, revoke(11), "newer");
+    assert!(damaged.pull(&founder) && damaged.is_listed(&id(12), 0));
+    assert_eq!(secrets_of(&damaged.wanted()), "newer");
+}
+
+#[test]
 fn receipt_confirms_a_secret_only_after_its_save() {
     let (mut founder, mut member, now) = (founder(), node(2, "old"), UNIX.as_secs());
     let revoke = RosterChange::Revoke { keys: vec![id(3)], with_members: false };
