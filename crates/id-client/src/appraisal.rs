@@ -21,8 +21,6 @@ use crate::{
 pub struct Appraisal {
     /// Whether a start node had a complete list.
     pub verdict: Verdict,
-    /// The number of members that a complete list omits, because they lack the client's secret.
-    pub n_omitted: u64,
     /// The suspected and gone peers. A complete list lacks them only if the node does not report
     /// states, or if the node has stopped since its response was cached.
     pub states: Option<Vec<StatedPeer<SignedAnnouncement>>>,
@@ -94,7 +92,7 @@ impl Seeds<'_> {
             let error = self.report.failure().unwrap_or_else(unasked);
             Report { reading: Verdict::Failed(error).into(), states: None }
         });
-        Appraisal { verdict: reading.verdict, n_omitted: reading.n_omitted, states }
+        Appraisal { verdict: reading.verdict, states }
     }
 
     async fn judge(
@@ -143,8 +141,7 @@ impl Seeds<'_> {
         }
         let later = async {
             let session = self.client.reconnect(seed, before.and_then(StartNode::session)).await?;
-            let (reading, states) =
-                tokio::join!(request_verdict(self.client, &session), session.await_states());
+            let (reading, states) = tokio::join!(request_verdict(&session), session.await_states());
             Ok((reading, states?))
         };
         match self.client.within_timeout(later).await {
@@ -172,7 +169,8 @@ impl Seeds<'_> {
             _ => StartNode::query(self.client, seed.clone()).await.reading,
         };
         if let Verdict::Failed(_) = reading.verdict {
-            let reading = before_stop(peer, before).unwrap_or(reading);
+            // A cached response was checked when it was saved, so its node may have stopped since.
+            let reading = if is_cached(peer) { Verdict::Complete.into() } else { reading };
             return Report { reading, states: None };
         }
         if self.reports.is_none() || self.report.stopped_by == Some(StopReason::Interrupted) {
@@ -199,13 +197,4 @@ fn is_covered_by(node: &StartNode, peer: &CrawledPeer) -> bool {
 
 fn is_cached(peer: &CrawledPeer) -> bool {
     peer.dialled.is_empty()
-}
-
-/// Returns a complete reading for a node that no longer responds, if its list is still good.
-fn before_stop(peer: &CrawledPeer, before: Option<&StartNode>) -> Option<Reading> {
-    // A cached response was checked when it was saved.
-    is_cached(peer).then(|| Reading {
-        n_omitted: before.map_or(0, StartNode::n_omitted),
-        ..Verdict::Complete.into()
-    })
 }

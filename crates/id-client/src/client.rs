@@ -3,10 +3,9 @@
 mod authenticate;
 mod dial;
 mod failure;
+mod fallback;
 mod irpc_connection;
 mod keyring;
-mod listing;
-mod merged_tables;
 pub(crate) mod names;
 #[cfg(all(target_family = "wasm", target_os = "unknown"))]
 mod no_socket;
@@ -19,7 +18,7 @@ mod states;
 mod tags;
 pub(crate) mod watch;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures::{
     FutureExt, Stream, StreamExt, TryFutureExt, TryStreamExt,
@@ -27,7 +26,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use id_proto::{
-    BlobKey, MembershipProof, MetaRequest, NamedBlob, Network, NetworkTag, PeerEntry, PeersPage,
+    BlobKey, MembershipProof, MetaRequest, NamedBlob, Network, PeerEntry, PeersPage,
     SignedAnnouncement, StatusReport, StatusRequest, WhoamiRequest,
 };
 use iroh::{Endpoint, EndpointAddr, endpoint::QuicTransportConfig};
@@ -42,6 +41,7 @@ pub use session::Session;
 use self::no_socket::Socket;
 use self::{
     dial::Sent,
+    session::list_request,
     snapshot::{TablePart, TableRequest},
 };
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
@@ -180,8 +180,8 @@ impl Client {
     /// returns an incomplete table without any error. [`Target::peers`](crate::Target::peers)
     /// detects both cases.
     ///
-    /// If the client's network has [former secrets](Network::former), the table includes the peers
-    /// that still use one of them.
+    /// After a change of the secret, members may still be listed with the tag of an earlier one. Such
+    /// entries are accepted if `peer` proves the client's secret.
     ///
     /// The entries have all their tags, unless `peer` [lacks them](SignedAnnouncement::missing_tags).
     pub fn list_peers(
@@ -208,10 +208,7 @@ impl Client {
     /// and proof of membership.
     #[doc(hidden)]
     pub fn over(&self, session: &Session) -> Session {
-        let mut session = session.clone();
-        session.proof = session.prove(&self.network);
-        session.network_tags = self.network.tags().into();
-        session
+        session.in_network(&self.network)
     }
 
     /// Returns the `open` connection to `peer` with this client's settings, or else dials.
@@ -248,12 +245,9 @@ impl Client {
     {
         let client = self.clone();
         let entries = session.map_ok(move |session| {
-            let network = &client.network;
-            let request = listing::request(network, session.proof, max_entries);
-            let first = session.request_pages(request, max_entries);
-            let first = listing::with_fallback(first, network, &session, max_entries);
-            let others = session.for_accepted_secrets(network);
-            client.verified(session, merged_tables::tables(first, others, max_entries))
+            let (first, others) =
+                (session.list_peers(max_entries), session.for_accepted_secrets(&client.network));
+            client.verified(session, fallback::pages(first.boxed(), others, max_entries))
         });
         entries.try_flatten_stream()
     }
@@ -264,14 +258,15 @@ impl Client {
         session: Session,
         pages: P,
     ) -> impl Stream<Item = Result<VerifiedEntry, AskError>> + Send + 'static + use<P> {
-        let network_tags: Arc<[_]> = self.network.tags().into();
         let checker = Checker::new();
         let n_threads = checker.n_threads();
         let sender = session.clone();
         let check = move |page| {
-            let (tags, sender) = (network_tags.clone(), sender.clone());
-            checker.clone().run(move || check_entries(&page, tags, &sender)).map(Ok)
+            let sender = sender.clone();
+            checker.clone().run(move || check_entries(&page, &sender)).map(Ok)
         };
+        let voucher = session.clone();
+        let pages = pages.and_then(move |page| voucher.clone().vouch_for_page(page));
         // `try_buffered` would yield an error before earlier pages that are still being verified.
         let pages = pages.map_ok(check).map(|page| async { page?.await }).buffered(n_threads);
         let pages = require_valid_entry(pages)
@@ -306,8 +301,7 @@ impl Transport for Client {
         peer: EndpointAddr,
         max_entries: u32,
     ) -> BoxStream<'static, Result<Reply, AskError>> {
-        let network = self.network.clone();
-        let request = move |proof| listing::request(&network, proof, max_entries);
+        let request = move |proof| list_request(proof, max_entries);
         let sent = self.clone().dial_and_send(peer, request);
         let (sent, client) = (with_deadline(self.timeout, sent), self.clone());
         let replies = async move {
@@ -315,9 +309,7 @@ impl Transport for Client {
             let (reached, network) = (client.reached(&session), client.network);
             let (others, reader) = (session.for_accepted_secrets(&network), session.clone());
             let pages = async move { Ok(reader.read_peer_pages(response?, max_entries)) };
-            let first = pages.try_flatten_stream();
-            let first = listing::with_fallback(first, &network, &session, max_entries);
-            let pages = merged_tables::tables(first, others, max_entries);
+            let pages = fallback::pages(pages.try_flatten_stream().boxed(), others, max_entries);
             Ok(stream::iter(reached).map(Ok).chain(pages.map_ok(Reply::Page)))
         };
         replies.try_flatten_stream().boxed()
@@ -346,7 +338,8 @@ fn whoami_request(proof: MembershipProof) -> MetaRequest {
 
 type Verdicts = Vec<Result<VerifiedEntry, RejectReason>>;
 
-fn check_entries(page: &PeersPage, network_tags: Arc<[NetworkTag]>, sender: &Session) -> Verdicts {
+fn check_entries(page: &PeersPage, sender: &Session) -> Verdicts {
+    let network_tags = (!sender.is_vouched()).then(|| sender.network_tags.clone());
     let validator = Validator { network_tags, now_unix_secs: clock::unix_secs() };
     let check = |item| {
         // A guest knows neither the network's tags nor a better clock than the node's.

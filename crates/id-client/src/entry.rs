@@ -18,8 +18,9 @@ pub(crate) type VerifiedEntry = PeerEntry<SignedAnnouncement>;
 /// The context against which entries are validated.
 #[derive(Debug, Clone)]
 pub(crate) struct Validator {
-    /// The tags of the network's current and other secrets.
-    pub(crate) network_tags: Arc<[NetworkTag]>,
+    /// The tags of the network's current and other secrets, or `None` if a holder of the secret
+    /// vouches for the entries.
+    pub(crate) network_tags: Option<Arc<[NetworkTag]>>,
     /// The wall clock, in unix seconds.
     pub(crate) now_unix_secs: u64,
 }
@@ -53,7 +54,7 @@ impl Validator {
         let skew = MAX_CLOCK_SKEW.as_secs();
         let made = announcement.timestamp_secs;
         let stale = stale_after(announcement.interval_secs).as_secs();
-        if !self.network_tags.contains(&announcement.network_tag) {
+        if self.network_tags.as_ref().is_some_and(|it| !it.contains(&announcement.network_tag)) {
             return Err(RejectReason::OtherNetwork);
         }
         if made > self.now_unix_secs.saturating_add(skew) {

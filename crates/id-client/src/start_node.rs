@@ -42,9 +42,7 @@ impl StartNode {
     /// Connects to `node`, and requests its standing. An error is stored in the verdict.
     pub async fn query(client: &Client, node: EndpointAddr) -> Self {
         match client.connect(node).await {
-            Ok(session) => {
-                Self::new(client, request_verdict(client, &session).await, Some(session))
-            }
+            Ok(session) => Self::new(client, request_verdict(&session).await, Some(session)),
             Err(error) => Self::failed(client, error),
         }
     }
@@ -61,7 +59,7 @@ impl StartNode {
     /// Requests the standing again. Cancel safe.
     pub(crate) async fn poll(&mut self) {
         let Some(session) = &self.session else { return };
-        match request_verdict(&self.client, session).await {
+        match request_verdict(session).await {
             // Keep waiting after a timeout: a node is at its busiest while it fills its table.
             Reading { verdict: Verdict::Failed(it), .. } if it.kind == FailKind::Timeout => {}
             reading => self.reading = reading,
@@ -71,11 +69,6 @@ impl StartNode {
     /// Returns the verdict at the time of the last request.
     pub fn verdict(&self) -> Verdict {
         self.reading.verdict.clone()
-    }
-
-    /// Returns the number of members that lack the client's secret, if the verdict is complete.
-    pub fn n_omitted(&self) -> u64 {
-        self.reading.n_omitted
     }
 
     /// Returns the number of peers that the node has reported.
@@ -112,7 +105,7 @@ impl StartNode {
         let Some(session) = self.session().filter(|_| self.reading.verdict.is_complete()) else {
             return self.reading.clone();
         };
-        request_verdict(&self.client, session).await
+        request_verdict(session).await
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -162,11 +155,11 @@ impl StartNode {
             let error = AskError::new(FailKind::NotMember, "the node lacks the current secret");
             Report { reading: Verdict::Failed(error).into(), states: None }
         });
-        let (verdict, n_omitted) = match (failure, reading.verdict) {
-            (Some(verdict), _) => (verdict, 0),
-            (None, Verdict::Failed(error)) => (Verdict::Truncated(error), 0),
-            (None, verdict) => (verdict, reading.n_omitted),
+        let verdict = match (failure, reading.verdict) {
+            (Some(verdict), _) => verdict,
+            (None, Verdict::Failed(error)) => Verdict::Truncated(error),
+            (None, verdict) => verdict,
         };
-        Ok(PeerList::new(peers, states.unwrap_or_default(), verdict, n_omitted))
+        Ok(PeerList::new(peers, states.unwrap_or_default(), verdict))
     }
 }

@@ -144,9 +144,7 @@ impl Target {
     /// that of an isolated or revoked node does. Fails with [`FailKind::Busy`] if an endpoint keeps
     /// calling more than once a second.
     pub async fn peers(&self, endpoint: &Endpoint) -> Result<Vec<Peer>, AskError> {
-        let PeerList { peers, verdict, n_omitted, .. } =
-            self.read(endpoint, Scope::Standing).await?;
-        crate::verdict::warn_of_omitted(n_omitted);
+        let PeerList { peers, verdict, .. } = self.read(endpoint, Scope::Standing).await?;
         match verdict {
             Verdict::Complete => Ok(peers),
             Verdict::Truncated(error) => Err(error),
@@ -200,7 +198,6 @@ impl Target {
             while crawl.next().await.is_some() {}
             let (report, appraisal) = crawl.conclude().await;
             if !wait.retries(&appraisal.verdict, first.saved_secret).await {
-                crate::verdict::warn_of_omitted(appraisal.n_omitted);
                 break (report, appraisal.verdict, candidates);
             }
         };

@@ -61,7 +61,11 @@ pub async fn explanation(
     node_id: PublicKey,
     network_tag: NetworkTag,
 ) -> Result<Explanation<SignedAnnouncement>, AskError> {
-    ResponseReader::new(recv).explanation(node_id, &[network_tag]).await
+    let explanation = ResponseReader::new(recv).explanation(node_id).await?;
+    match explanation.entry.iter().all(|it| it.announcement.network_tag == network_tag) {
+        true => Ok(explanation),
+        false => Err(crate::client::response::other_network()),
+    }
 }
 
 /// Reads the response to a `Discover` with `n_handed` announcements, like

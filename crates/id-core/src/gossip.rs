@@ -1,6 +1,7 @@
 //! The gossip overlay without its connections: iroh-gossip's frames and state machine, and our
 //! extensions of them.
 
+pub mod gate;
 pub mod mesh;
 mod notice;
 mod rate_limiter;

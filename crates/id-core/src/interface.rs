@@ -8,21 +8,21 @@ use std::{
 };
 
 use id_proto::{
-    AddressPolicy, IdRange, MembershipProof, NetworkTag, PeerEvent, SignedAnnouncement, TagSet,
-    Tags,
+    AddressPolicy, IdRange, PeerEvent, SignedAnnouncement, TagSet, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
 use super::{
     AccessList,
     failure_detector::FailureTimeout,
+    gossip::gate::Neighbourhood,
     keyring::Restrictions,
     membership::{
         BeaconResult, Entry, Links, OwnFacts, ProbeResult, RemovalReason, SyncEnd, TableStatus,
-        TagRequest, TopicPlan, Verdict,
+        TagRequest, Verdict,
     },
     reconnect::Source,
-    rotation::Follow,
+    rotation::{Follow, Served},
     scale::MeshPolicy,
 };
 
@@ -80,8 +80,7 @@ pub enum Input<'a> {
     Tick,
     /// The node is shutting down, and stops announcing itself.
     Leaving,
-    /// The counters of all neighbours in a topic, in response to [`Output::PollLinks`] with this
-    /// time.
+    /// The counters of all neighbours, in response to [`Output::PollLinks`] with this time.
     Links(Duration, Links),
     /// The digest of a neighbour's table.
     Digest(PublicKey, TableStatus),
@@ -118,12 +117,14 @@ pub enum Input<'a> {
     TagSets(u64, Vec<TagSet>),
     /// The [`Output::RequestTags`] with this id has ended.
     TagRequestEnded(u64, SyncEnd),
-    /// Replaces the limits that the roster or keyring puts on the topics.
+    /// Replaces the limits that the roster or keyring puts on the secrets.
     Restrict(Box<Restrictions>),
-    /// Sets the secrets whose topics the node has to be in.
+    /// Sets the secrets that the node has to accept.
     Follow(Follow),
-    /// A neighbour proves that it has the secret of another topic.
-    Proof(PublicKey, MembershipProof),
+    /// The links show other secrets of the neighbours.
+    Neighbourhood(Neighbourhood),
+    /// A neighbour has closed its link, because it no longer serves this node's secret.
+    Outdated(PublicKey),
     /// Sets how long gone peers are remembered.
     RememberGone(Duration),
     /// The operator drops a gone peer.
@@ -187,7 +188,7 @@ pub enum Output {
     /// Request the peer's table. Report each entry by [`Input::Told`], and the end by
     /// [`Input::Synced`] exactly once.
     SyncFrom(PublicKey),
-    /// The peer is alive, but outside the overlay. The core turns this into outputs for its topics,
+    /// The peer is alive, but outside the overlay. The core turns this into outputs for the topic,
     /// so a driver never gets it.
     Connect(PublicKey),
     /// A peer was added or updated. Its addresses may be dialled.
@@ -208,13 +209,13 @@ pub enum Output {
     Judged(Verdict),
     /// Persist, before the next output, that sequence numbers up to this one may be in use.
     ReserveSeq(u64),
-    /// An action in one topic. It is ignored if the node has left that topic.
-    In(NetworkTag, TopicOutput),
-    /// Be in exactly these topics from now on, the one in use first.
-    Topics(Vec<TopicPlan>),
+    /// An action in the gossip topic.
+    Topic(TopicOutput),
+    /// Serve exactly these secrets from now on.
+    Serve(Served),
     /// Close the connection to this neighbour: the peer or the link is dead.
     Disconnect(PublicKey),
-    /// Report the link counters of each topic's neighbours in an [`Input::Links`] that carries this
+    /// Report the link counters of the neighbours in an [`Input::Links`] that carries this
     /// time. The report must not overtake messages that were received from those neighbours.
     PollLinks(Duration),
     /// Push the next broadcast to all neighbours. The only eager peer may be dead or slow, and a
@@ -245,7 +246,7 @@ pub enum Output {
     SendBeacon(EndpointAddr, SignedAnnouncement),
 }
 
-/// An action for the driver to perform in one topic.
+/// An action for the driver to perform in the gossip topic.
 #[derive(Debug)]
 pub enum TopicOutput {
     /// Broadcast this encoded message.
@@ -258,10 +259,6 @@ pub enum TopicOutput {
     MeshPolicy(MeshPolicy),
     /// Send these neighbours a frame that they must acknowledge.
     Ping(Vec<PublicKey>),
-    /// Send this neighbour the digest of the topic's announcements.
+    /// Send this neighbour the digest of the table.
     SendDigest(PublicKey, TableStatus),
-    /// Send this neighbour the proof of another topic's secret.
-    Prove(PublicKey, MembershipProof),
-    /// Record that this peer has proved the topic's secret.
-    Proven(PublicKey),
 }

@@ -364,14 +364,12 @@ impl Secrets {
         self.keyring.as_ref().map_or(0, |keyring| keyring.version)
     }
 
-    /// Returns the secrets whose topics the node has to be in. Unsaved secrets are marked, because
-    /// operators must not assume that a node has a secret, and the revocations before it, until the
-    /// node has saved it.
+    /// Returns the secrets that the node has to accept.
     pub(crate) fn to_follow(&self) -> Follow {
         Follow {
             wanted: self.wanted().all().cloned().collect(),
             version: self.keyring.as_ref().map(|it| it.version),
-            unsaved: self.unsaved_secrets.clone(),
+
             is_news: false,
             source: None,
         }
@@ -444,6 +442,7 @@ impl Secrets {
     }
 
     /// Returns the networks whose secret a restart would lose.
+    #[cfg(test)]
     pub(crate) fn unsaved_secrets(&self) -> &BTreeSet<NetworkTag> {
         &self.unsaved_secrets
     }

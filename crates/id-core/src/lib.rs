@@ -44,7 +44,7 @@ pub use self::{
     failure_detector::{FailureTimeout, LinkCounters},
     membership::{Now, View},
     rate_limit::{Bucket, PeerBuckets, Rate, make_room},
-    rotation::{Follow, opens_link},
+    rotation::{Follow, SecretRule, SecretRules, Served},
     scale::{LARGE, MeshPolicy},
     trust::KeyringHint,
 };

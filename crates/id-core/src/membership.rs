@@ -14,7 +14,7 @@
 //! | `table` | which statements are accepted, and which peers are stored |
 //! | `dials` | when a dial starts, and which budget is charged for it |
 //! | `tags` | which large tags are fetched and held |
-//! | `topics` | in which secret's topic a statement is sent, and in which it is accepted |
+//! | `secrets` | which entries outlast a change of the secret, and which tag this node signs |
 //! | `restart` | which of these activities are suspended while a large network restarts |
 //! | `checkpoint` | when the peers are saved for the next run |
 //! | `view` | what readers get |
@@ -43,13 +43,14 @@ mod neighbours;
 mod outbox;
 mod peers;
 mod restart;
+mod secrets;
 mod statement;
 mod sync;
 mod table;
 mod tags;
 #[cfg(test)]
 mod tests;
-mod topics;
+
 mod topology;
 mod view;
 mod wiring;
@@ -63,6 +64,7 @@ use id_proto::{
 
 #[cfg(test)]
 pub(crate) use self::table::decode_cache;
+pub(crate) use self::tags::TagState;
 use self::{
     announce::{Announcer, jitter},
     dials::{Dials, configured::ConfiguredPeers, verifier::Verifier},
@@ -72,7 +74,8 @@ use self::{
     outbox::Outbox,
     peers::{Peers, RetryPriority},
     restart::Restart,
-    sync::{Syncs, audits::Audits},
+    secrets::Outdated,
+    sync::{Syncs, audits::Audits, digests::TableDigest},
     table::{
         Table,
         budgets::{Budget, Budgets},
@@ -80,7 +83,6 @@ use self::{
         tombstones::{MAX_DEPARTED, Tombstones},
     },
     tags::TagSets,
-    topics::Topic,
     view::DialTimes,
 };
 pub use self::{
@@ -94,7 +96,7 @@ pub use self::{
     sync::digests::TableStatus,
     table::ById,
     tags::TagRequest,
-    topics::{Links, TopicPlan},
+    wiring::Links,
 };
 pub use self::{
     config::MembershipConfig,
@@ -103,9 +105,9 @@ pub use self::{
     table::{Entry, Share, refusals::Refusal},
     view::{Introducer, Knowledge, View, peers::stated},
 };
-pub(crate) use self::{neighbours::FEW_NEIGHBOURS, tags::TagState};
 use crate::{
-    AccessList, Bucket,
+    AccessList, Bucket, SecretRules,
+    gossip::gate::Neighbourhood,
     interface::{Input, Output},
     roster::ReservedNames,
 };
@@ -115,7 +117,10 @@ use crate::{
 pub struct Membership {
     me: PublicKey,
     config: MembershipConfig,
-    /// The access list of the topic that admits the most peers.
+    rules: Arc<SecretRules>,
+    neighbourhood: Neighbourhood,
+    outdated: Outdated,
+    /// The access list of the secret that admits the most peers.
     access: Arc<AccessList>,
     names: ReservedNames,
     /// The listed peers that have announced a name which the roster does not reserve. Only these
@@ -126,15 +131,14 @@ pub struct Membership {
     relays: Vec<RelayUrl>,
     /// Whether the DHT shows that this node's connection works, although it has no peers.
     is_online: bool,
-    /// Whether the node has left the topics to another node with its key.
+    /// Whether the node has left the topic to another node with its key.
     is_on_standby: bool,
     /// The rate limit for the beacons that this node broadcasts for callers.
     beacons: Bucket,
     announcer: Announcer,
     table: Table,
-    /// The topics by rank: that of the secret in use, then those of the other accepted secrets,
-    /// then those of the removed secrets.
-    topics: Vec<Topic>,
+    /// The digest of the unsuspected peers.
+    digest: TableDigest,
     tombstones: Tombstones,
     peers: Peers,
     neighbours: Neighbours,
@@ -171,16 +175,19 @@ impl Membership {
         let mut table = Table::new(config.max_entries);
         config.configured.iter().for_each(|peer| table.protect(*peer));
         let access = Arc::new(config.access.clone());
-        let mut membership = Self {
+        Self {
             me,
-            access: access.clone(),
+            rules: SecretRules::only(config.network_tag, access.clone()).into(),
+            neighbourhood: Neighbourhood::default(),
+            outdated: Outdated::default(),
+            access,
             names: ReservedNames::default(),
             unreserved: BTreeSet::new(),
             policy: Arc::new(config.address_policy.clone()),
             relays: Vec::new(),
             announcer: Announcer::new(key, &config, facts, seq_floor, now, &mut out),
             table,
-            topics: vec![Topic::new(config.network_tag, access)],
+            digest: TableDigest::default(),
             tombstones: Tombstones::new(MAX_DEPARTED),
             peers: Peers::default(),
             neighbours: Neighbours::default(),
@@ -200,29 +207,27 @@ impl Membership {
             out,
             last_event: now.mono,
             config,
-        };
-        membership.syncs.enter_topic(membership.tag());
-        membership
+        }
     }
 
     /// Handles one input, and leaves its outputs for [`Self::take_outputs`].
     pub(crate) fn take(&mut self, input: Input<'_>, now: Now) {
-        self.take_in_topic(self.tag(), input, now);
+        self.take_under(self.tag(), input, now);
     }
 
-    /// Like [`Self::take`], for an input in the topic or under the secret with this tag.
-    pub(crate) fn take_in_topic(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) {
+    /// Like [`Self::take`], for an input whose carrier has proved the secret with this tag.
+    pub(crate) fn take_under(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) {
         self.last_event = now.mono;
         match input {
             Input::Gossip { message, from } => self.on_gossip(tag, message, from, now),
             Input::Told { item, by } => self.on_sync_entry(tag, item, by, now),
             Input::Handed { signed, by } => self.on_import(tag, signed, by, now),
-            Input::Synced { peer, end } => self.on_synced(tag, peer, end, now),
+            Input::Synced { peer, end } => self.on_synced(peer, end, now),
             Input::Probed { peer, answer } => self.on_probed(tag, peer, answer, now),
             Input::Beacon { signed, by } => self.on_beacon(tag, signed, by, now),
             Input::BeaconSent { peer, result } => self.on_beacon_sent(peer, result, now),
-            Input::NeighbourUp(peer) => self.on_neighbour_up(tag, peer, now),
-            Input::NeighbourDown(peer) => self.on_neighbour_down(tag, peer, now),
+            Input::NeighbourUp(peer) => self.on_neighbour_up(peer, now),
+            Input::NeighbourDown(peer) => self.on_neighbour_down(peer, now),
             Input::Lagged => {
                 self.out.stats.lagged += 1;
                 self.syncs.want();
@@ -260,7 +265,7 @@ impl Membership {
             [sync, dial, verification, doubt, self.peers.isolation_due(), self.tags.next_expiry()];
         let next = sweep.min(self.announcer.next_due());
         let next = self.restart.as_ref().map_or(next, |it| next.min(it.until));
-        let next = self.topics.iter().filter_map(|it| it.filling_until).fold(next, Duration::min);
+
         others.into_iter().flatten().fold(next, Duration::min)
     }
 
@@ -276,7 +281,7 @@ impl Membership {
             return;
         }
         self.review_restart(now.mono);
-        self.review_topics(now.mono);
+
         // An isolated node cannot tell a peer's failure from its own, so it runs no failure
         // detection.
         if self.neighbours.hears_any() {
@@ -296,7 +301,7 @@ impl Membership {
         self.next_sweep = now.mono + self.config.sweep_interval();
         self.peers.end_redials(|_| true, now.mono);
         self.tombstones.expire(now);
-        self.expire_copies(now);
+
         self.budgets.expire(now.mono);
         self.audits.expire(now.mono);
         self.syncs.expire(now.mono);
@@ -304,7 +309,7 @@ impl Membership {
         self.out.changed |= self.peers.expire(&self.names, now.mono)
             | self.neighbours.expire(now.mono)
             | self.announcer.duplicates.expire(now.mono);
-        let stale = self.table.iter().filter(|it| self.is_stale(it, now.mono));
+        let stale = self.table.iter().filter(|it| it.is_stale(now.mono));
         for peer in stale.map(|it| it.node_id()).collect::<Vec<_>>() {
             self.queue_probe(peer, DialReason::Stale, now.mono);
         }
@@ -339,7 +344,8 @@ impl Membership {
     fn knowledge(&mut self) -> Knowledge {
         Knowledge {
             is_private: self.is_private(),
-            topics: self.topic_snapshots(),
+            rules: self.rules.clone(),
+            own_under: self.announcer.own_under_others().to_vec(),
             suspicions: self.out.suspicions,
             records: self.peers.snapshot(),
             has_joined: self.peers.has_joined(),

@@ -46,7 +46,7 @@ use crate::{
     failure_detector::LinkCounters,
     membership::{DialReason, Membership, PeerIps, ProbeResult, RemovalReason},
     reconnect::{Candidates, Connectivity},
-    rotation::{Follow, Switch},
+    rotation::{Follow, Rotation},
     scale::MeshPolicy,
     timings::RECONNECT,
 };
@@ -70,11 +70,11 @@ const SEARCH_ROUNDS: u32 = 15;
 /// neighbour.
 const JOIN_RATE: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
 
-/// The state machine of one node in one network: its membership, its overlay and its topics.
+/// The state machine of one node in one network: its membership, its overlay and its secrets.
 #[derive(Debug)]
 pub struct Core {
     membership: Membership,
-    switch: Switch,
+    rotation: Rotation,
     rng: StdRng,
     candidates: Candidates,
     /// Paces the dials of known peers while the node is isolated.
@@ -84,8 +84,8 @@ pub struct Core {
     observed: ObservedAddrs,
     polls: Polls,
     standby: Option<Standby>,
-    /// The policy that was last sent to each topic's mesh. The topic in use comes first.
-    policies: Vec<(NetworkTag, MeshPolicy)>,
+    /// The policy that was last sent to the mesh.
+    policy: MeshPolicy,
     joins: Bucket,
     /// Until when a silent connection may lead through the previous relay.
     old_relay_until: Duration,
@@ -103,8 +103,8 @@ impl Core {
             candidates.join_singly(now);
         }
         let mut core = Self {
-            policies: vec![(network.tag(), MeshPolicy::default())],
-            switch: Switch::new(network, &membership),
+            policy: MeshPolicy::default(),
+            rotation: Rotation::new(network, &membership),
             membership,
             rng: StdRng::seed_from_u64(seed),
             candidates,
@@ -128,7 +128,7 @@ impl Core {
 
     /// Returns the name to announce, given the configured one.
     pub fn name(&self, configured: Option<&str>) -> Option<String> {
-        self.switch.restrictions.name_of(&self.membership.me(), configured)
+        self.rotation.restrictions.name_of(&self.membership.me(), configured)
     }
 
     /// Returns the outer addresses to announce besides the endpoint's own.
@@ -136,9 +136,9 @@ impl Core {
         self.observed.select()
     }
 
-    /// Returns the current rules for the mesh of the topic in use.
+    /// Returns the current rules for the mesh.
     pub fn policy(&self) -> &MeshPolicy {
-        &self.policies[0].1
+        &self.policy
     }
 
     /// Records the IP addresses at which this hub has reached its peers.
@@ -151,21 +151,13 @@ impl Core {
         self.membership.view()
     }
 
-    /// Handles one input that concerns no particular topic. The caller must perform the outputs in
-    /// order.
+    /// Handles one input. The caller must perform the outputs in order.
     pub fn handle(&mut self, input: Input<'_>, now: Now) -> Vec<Output> {
-        self.handle_in(self.membership.tag(), input, now)
+        self.handle_under(self.membership.tag(), input, now)
     }
 
-    /// Like [`Self::handle`], for an input from the topic or under the secret with this tag.
-    pub fn handle_in(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) -> Vec<Output> {
-        let input = match input {
-            Input::Links(at, links) => match self.membership.collect_links(tag, at, links) {
-                Some((at, links)) => Input::Links(at, links),
-                None => return Vec::new(),
-            },
-            input => input,
-        };
+    /// Like [`Self::handle`], for an input whose carrier has proved the secret with this tag.
+    pub fn handle_under(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) -> Vec<Output> {
         // Detect a stall first, so that the expired timers and closed connections that it caused
         // are not blamed on peers.
         let requested_at = if let Input::Links(at, _) = &input { Some(*at) } else { None };
@@ -173,10 +165,8 @@ impl Core {
             self.membership.on_stall(length, now);
             self.outputs.push(Output::Stalled(length));
         }
+        self.rotation.poll(&mut self.membership, now);
         self.on_input(tag, input, now);
-        if !self.membership.is_leaving() {
-            self.switch.poll(&mut self.membership, &mut self.rng, now);
-        }
         self.take_outputs(now.mono);
         self.review_standby(now);
         self.run_due(now.mono);
@@ -200,33 +190,26 @@ impl Core {
             | Input::OwnChanged(_)
             | Input::PolicyChanged(_)
             | Input::Tick
-            | Input::Leaving => self.membership.take_in_topic(tag, input, now),
+            | Input::Leaving => self.membership.take_under(tag, input, now),
             Input::Probed { peer, answer } => self.on_probed(tag, peer, answer, now),
             Input::NeighbourDown(peer) => {
                 self.search.on_neighbour_down(peer, now.mono);
-                self.membership.take_in_topic(tag, input, now);
+                self.membership.take_under(tag, input, now);
             }
             Input::BeaconSent { peer, ref result } => {
                 self.standby.iter_mut().for_each(|it| it.on_polled(peer, result, now.mono));
-                self.membership.take_in_topic(tag, input, now);
+                self.membership.take_under(tag, input, now);
             }
             // The event was queued before the topic was left.
             Input::NeighbourUp(_) if self.standby.is_some() => {}
-            Input::NeighbourUp(peer) => {
-                let is_new = self.membership.link_to(&peer).is_none();
-                self.on_link_or_sync(tag, input, now);
-                if is_new {
-                    self.switch.on_new_neighbour(peer, &mut self.membership);
-                }
-            }
-            Input::Synced { .. } => self.on_link_or_sync(tag, input, now),
+            Input::NeighbourUp(_) | Input::Synced { .. } => self.on_link_or_sync(input, now),
             Input::AccessChanged(access) => {
-                self.switch.configure(access, &mut self.membership, now);
+                self.rotation.configure(access, &mut self.membership, now);
                 self.membership.take(Input::Tick, now);
             }
             Input::Links(_, links) => self.on_links(&links, now),
-            Input::Digest(peer, digest) => self.membership.on_digest(tag, peer, digest, now.mono),
-            Input::LinkLost(peer) => self.membership.on_link_lost(tag, peer, now),
+            Input::Digest(peer, digest) => self.membership.on_digest(peer, digest, now.mono),
+            Input::LinkLost(peer) => self.membership.on_link_lost(peer, now),
             Input::FailureTimeout(timeout) => self.membership.set_failure_timeout(timeout, now),
             Input::Found { peer, source } => self.on_found(peer, source, now.mono),
             Input::Gone { peer, source } => self.candidates.remove(&peer, source),
@@ -239,11 +222,12 @@ impl Core {
             Input::TagSets(id, sets) => self.membership.on_tag_sets(id, &sets, now),
             Input::TagRequestEnded(id, end) => self.membership.on_tag_request_ended(id, end, now),
             Input::Restrict(restrictions) => {
-                self.switch.restrict(*restrictions, &mut self.membership, now);
+                self.rotation.restrict(*restrictions, &mut self.membership, now);
                 self.membership.take(Input::Tick, now);
             }
             Input::Follow(follow) => self.follow(&follow, now),
-            Input::Proof(peer, proof) => self.switch.on_proof(peer, &proof, &mut self.membership),
+            Input::Neighbourhood(it) => self.membership.on_neighbourhood(it, now),
+            Input::Outdated(by) => self.membership.on_outdated(by, now),
             Input::RememberGone(time) => self.membership.remember_gone(time, now),
             Input::Forget(peer) => self.membership.forget(&peer, now),
             Input::Relays(relays) => self.membership.set_relays(relays),
@@ -267,11 +251,11 @@ impl Core {
         }
     }
 
-    fn on_link_or_sync(&mut self, tag: NetworkTag, input: Input<'_>, now: Now) {
-        self.membership.take_in_topic(tag, input, now);
+    fn on_link_or_sync(&mut self, input: Input<'_>, now: Now) {
+        self.membership.take(input, now);
         self.send_digests(&[], now.mono);
-        // During a handover, the first link starts a surge, which changes the mesh policy.
-        if self.policies.iter().any(|(_, policy)| policy.is_in_handover) {
+        // During a restart, the first link starts a surge, which changes the mesh policy.
+        if self.policy.is_resuming {
             self.send_policy(now.mono);
         }
     }
@@ -279,13 +263,14 @@ impl Core {
     /// Applies a change of the secrets. An isolated node that gains a secret tries all its peers
     /// again, since they may have refused it only because of its old secret.
     fn follow(&mut self, follow: &Follow, now: Now) {
-        let has_entered = self.switch.follow(follow, &mut self.membership, now);
+        let has_gained = self.rotation.follow(follow, &mut self.membership, now);
+        self.membership.take(Input::Tick, now);
         self.take_outputs(now.mono);
-        self.send_policy(now.mono);
-        if has_entered && self.membership.is_isolated() {
+        if has_gained && self.membership.is_isolated() {
             self.restart_search(now.mono);
-            let source = follow.source.map(EndpointAddr::new);
-            source.into_iter().for_each(|peer| self.on_found(peer, Source::Remembered, now.mono));
+        }
+        if let Some(source) = follow.source.filter(|_| has_gained) {
+            self.on_found(source.into(), Source::Remembered, now.mono);
         }
     }
 
@@ -298,7 +283,7 @@ impl Core {
         let due = searches.chain(self.polls.due()).filter(|_| is_in_use);
         let due = due.chain(self.membership.tag_request_due());
         let due = due.chain(self.standby.as_ref().and_then(|it| it.due));
-        let due = due.chain(self.switch.due().filter(|_| !self.membership.is_leaving()));
+        let due = due.chain(self.rotation.due());
         due.fold(self.membership.next_deadline(), Duration::min)
     }
 
@@ -329,13 +314,8 @@ impl Core {
         }
         self.send_digests(&findings.pings, now.mono);
         self.send_policy(now.mono);
-        for (tag, _) in &self.policies {
-            let peers =
-                findings.pings.iter().filter(|it| self.membership.link_to(it) == Some(*tag));
-            let peers: Vec<_> = peers.copied().collect();
-            if !peers.is_empty() {
-                self.outputs.push(Output::In(*tag, TopicOutput::Ping(peers)));
-            }
+        if !findings.pings.is_empty() {
+            self.outputs.push(Output::Topic(TopicOutput::Ping(findings.pings)));
         }
     }
 
@@ -345,22 +325,17 @@ impl Core {
     }
 
     fn send_policy(&mut self, now: Duration) {
-        let old = std::mem::replace(&mut self.policies, self.membership.mesh_policies(now));
-        for (tag, policy) in self.policies.iter().filter(|it| !old.contains(it)) {
-            self.outputs.push(Output::In(*tag, TopicOutput::MeshPolicy(policy.clone())));
+        if std::mem::replace(&mut self.policy, self.membership.mesh_policy(now)) != self.policy {
+            self.outputs.push(Output::Topic(TopicOutput::MeshPolicy(self.policy.clone())));
         }
     }
 
-    /// Joins through `peer`, in the topics in which it may be.
     fn join(&mut self, peer: PublicKey) {
-        let tags = self.membership.topics_to_link(&peer).into_iter();
-        self.outputs.extend(tags.map(|tag| Output::In(tag, TopicOutput::Join(peer))));
+        self.outputs.push(Output::Topic(TopicOutput::Join(peer)));
     }
 
     fn request_neighbour(&mut self, peer: PublicKey, priority: Priority) {
-        let tags = self.membership.topics_to_link(&peer).into_iter();
-        self.outputs
-            .extend(tags.map(|tag| Output::In(tag, TopicOutput::RequestNeighbour(peer, priority))));
+        self.outputs.push(Output::Topic(TopicOutput::RequestNeighbour(peer, priority)));
     }
 
     fn on_observed(&mut self, by: PublicKey, addr: SocketAddr, was_dialled: bool) {
@@ -392,7 +367,7 @@ impl Core {
         let is_elsewhere =
             members.is_dialled_for(&peer, DialReason::Named) && !members.hears(&peer, now.mono);
         let error = answer.as_ref().err().copied();
-        members.take_in_topic(tag, Input::Probed { peer, answer }, now);
+        members.take_under(tag, Input::Probed { peer, answer }, now);
         if !is_elsewhere || members.is_isolated() {
             return;
         }

@@ -35,15 +35,12 @@ pub(crate) fn may_vanish_together(is_private: bool, n_peers: usize) -> bool {
 pub struct MeshPolicy {
     /// Whether the rules for large networks apply.
     pub is_large: bool,
-    /// Whether all nodes are entering or leaving the topic. Lost neighbours are not replaced during
-    /// that time.
-    pub is_in_handover: bool,
+    /// Whether all nodes may be restarting. Lost neighbours are not replaced during that time.
+    pub is_resuming: bool,
     /// How long newcomers' announcements may be delayed, so that they can share a packet with other
     /// messages. Zero outside a surge of joins.
     pub batch_time: Duration,
-    /// Whether all peers announce themselves in a new topic, so that the announcements of listed
-    /// peers may wait too.
-    pub is_filling: bool,
+
     /// The neighbours that this node's announcement lists as watchers, or whose announcements list
     /// this node. Closing such a link requires a new announcement.
     pub pinned: Vec<PublicKey>,

@@ -1,6 +1,6 @@
 //! A deterministic discrete-event simulation of whole nodes. The same seed gives the same history.
 //!
-//! Each node runs the production `Core`, with its failure detector, and `Mesh`: their decisions,
+//! Each node runs the production `Core`, with its failure detector, `Gate` and `Mesh`: their decisions,
 //! timers and encoded messages are real. So are signatures, though each is verified once for all
 //! nodes. The runtime, `Swarm`, QUIC and bootstrap do not run. Models replace them:
 //!
@@ -8,7 +8,7 @@
 //!   sends packets and acknowledgements, retransmits and times out, without congestion control,
 //!   multiple paths or iroh's keep-alive, which matters only for failure timeouts above 20 s.
 //! - **Handshakes** take 1.5 round trips, and longer under loss.
-//! - **Topics** have a link each. One that a proof brings takes no handshake, as on a shared connection.
+//! - **Proofs of a secret** that a dial needs take a request each, except those of bootstrap peers.
 //! - **Probes and requests for tables and tags** read the peer's state directly after their handshake.
 //! - **Traffic** is the bytes of all link packets, plus a measured constant per handshake.
 //! - **Processing** takes no time, unless a node is starved (`processor`). Send queues and the rate
@@ -66,23 +66,21 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 enum SimEvent {
     /// A gossip frame arrives.
     Message { from: Id, link: u64, message: Message },
-    /// A dial has succeeded or failed.
-    Dialled { peer: Id, link: Option<u64> },
-    /// A link has opened on the connection of another topic.
-    Shared { peer: Id, link: u64 },
+    /// A dial has failed, or has opened a link with the topic id of this secret.
+    Dialled { peer: Id, link: Option<(u64, NetworkTag)> },
     /// A handshake that got no response is retransmitted. It is for a link if `is_link` is set, and
     /// otherwise for a probe.
     Redial { peer: Id, is_link: bool, time_left: Duration },
-    /// The peer has closed the link.
-    Closed { peer: Id, link: u64 },
+    /// The link was closed, perhaps because the peer no longer serves this node's secret.
+    Closed { peer: Id, link: u64, is_outdated: bool },
     /// The link's retransmission timer may have expired.
     Retransmit { peer: Id, link: u64 },
     /// A timer of the mesh expires.
     Timer(crate::gossip::mesh::Timer),
     /// A deadline of the core expires.
     Tick,
-    /// A probe completes.
-    Probed { peer: Id, answer: membership::ProbeResult },
+    /// A probe under this secret completes.
+    Probed { tag: NetworkTag, peer: Id, answer: membership::ProbeResult },
     /// A sync completes; `None` if the peer is unreachable.
     Synced { with: Id, response: Option<sync::Response> },
     /// A request for tag sets reaches its source and stays open until `until`, which is `None` if
@@ -95,7 +93,6 @@ struct Scheduled {
     at: Duration,
     number: u64,
     to: Id,
-    topic: NetworkTag,
     // Boxed, since the heap moves its entries often.
     event: Box<SimEvent>,
 }
@@ -139,8 +136,8 @@ pub(super) struct Counts {
 pub(super) struct Network {
     /// The secret of nodes that start without their own.
     keys: NetworkKeys,
-    /// The topic of the current event, and of the events that it causes.
-    topic: NetworkTag,
+    /// The nodes that were sent the topic id of a secret that they do not serve.
+    exposed: HashSet<(Id, NetworkTag)>,
     /// Whether nodes apply the rules of a private network, whatever the keys.
     is_private: bool,
     /// Whether the decisions of all nodes are printed.
@@ -180,7 +177,7 @@ impl Network {
         membership::decode_cache::turn_on();
         Self {
             keys: NetworkKeys::public(),
-            topic: NetworkKeys::public().tag(),
+            exposed: HashSet::new(),
             is_private: true,
             is_traced: std::env::var_os("TRACE").is_some(),
             first_events: Vec::new(),
@@ -276,22 +273,16 @@ impl Network {
     fn schedule_at(&mut self, at: Duration, to: Id, event: SimEvent) {
         self.n_sent += 1;
         let event = Box::new(event);
-        self.queue.push(Reverse(Scheduled {
-            at,
-            number: self.n_sent,
-            to,
-            topic: self.topic,
-            event,
-        }));
+        self.queue.push(Reverse(Scheduled { at, number: self.n_sent, to, event }));
     }
 
     pub(super) fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         while self.queue.peek().is_some_and(|next| next.0.at <= end) {
-            let Some(Reverse(Scheduled { at, to, topic, event, number })) = self.queue.pop() else {
+            let Some(Reverse(Scheduled { at, to, event, number })) = self.queue.pop() else {
                 break;
             };
-            (self.now, self.topic) = (at, topic);
+            self.now = at;
             if number < self.first_events[to] {
                 continue;
             }
@@ -299,9 +290,7 @@ impl Network {
                 self.schedule_at(self.faults[to].runs_at(), to, *event);
             } else if self.nodes[to].is_alive {
                 self.charge(to, event.cost());
-                self.with(to, |node, world| {
-                    node.in_topic(topic, world, |node, world| node.on_event(*event, world))
-                });
+                self.with(to, |node, world| node.on_event(*event, world));
             }
         }
         self.now = end;
@@ -311,7 +300,6 @@ impl Network {
     fn with(&mut self, id: Id, act: impl FnOnce(&mut Node, &mut World<'_>)) {
         let placeholder = Node::placeholder(self.nodes[id].key, self.nodes[id].group);
         let mut node = std::mem::replace(&mut self.nodes[id], placeholder);
-        self.topic = node.tag().unwrap_or(self.topic);
         act(&mut node, &mut World { network: self, me: id });
         self.nodes[id] = node;
     }
@@ -443,35 +431,41 @@ impl World<'_> {
         self.network.schedule_at(at, self.me, event);
     }
 
-    /// Opens a link, after one and a half round trips.
-    fn dial(&mut self, peer: Id, timeout: Duration) {
+    /// Opens a link with the topic id of `secret`, after one and a half round trips and `n_proofs`
+    /// requests. It fails without a secret.
+    fn dial(&mut self, peer: Id, (secret, n_proofs): (Option<NetworkTag>, u32), timeout: Duration) {
         if self.redials(peer, true, timeout) {
             return;
         }
-        let after = self.handshake(peer, 3, timeout);
-        let Some(after) = after.filter(|_| self.serves(peer, self.network.topic)) else {
-            return self.schedule(after.unwrap_or(timeout), SimEvent::Dialled { peer, link: None });
+        let Some(after) = self.handshake(peer, 3, timeout) else {
+            return self.schedule(timeout, SimEvent::Dialled { peer, link: None });
+        };
+        let after = after + self.request_proofs(peer, n_proofs);
+        let Some(tag) = secret.filter(|it| self.network.nodes[peer].serves(*it)) else {
+            self.network.exposed.extend(secret.map(|it| (peer, it)));
+            return self.schedule(after, SimEvent::Dialled { peer, link: None });
         };
         self.network.counts.connections += 1;
         self.network.counts.bytes += LINK_BYTES;
-        let (link, me, at) = (Some(self.network.ends.len() as u64), self.me, self.now() + after);
+        let (link, me, at) =
+            (Some((self.network.ends.len() as u64, tag)), self.me, self.now() + after);
         self.network.ends.push([End::new(at), End::new(at)]);
         self.schedule(after, SimEvent::Dialled { peer, link });
         self.network.schedule_at(at, peer, SimEvent::Dialled { peer: me, link });
     }
 
-    /// Opens a link on the connection that another topic has to the peer.
-    fn share(&mut self, peer: Id) {
-        let (link, me, at) = (self.network.ends.len() as u64, self.me, self.now());
-        self.network.ends.push([End::new(at), End::new(at)]);
-        self.schedule(Duration::ZERO, SimEvent::Shared { peer, link });
-        self.network.schedule_at(at, peer, SimEvent::Shared { peer: me, link });
+    /// Counts `n` requests for a proof, and returns their time.
+    fn request_proofs(&mut self, peer: Id, n: u32) -> Duration {
+        self.network.counts.connections += u64::from(n);
+        self.network.counts.bytes += REQUEST_BYTES * u64::from(n);
+        self.network.charge(peer, processor::HANDSHAKE_COST * n);
+        self.latency(peer) * 4 * n
     }
 
-    /// Returns whether the peer runs, and is in this topic.
-    fn serves(&self, peer: Id, topic: NetworkTag) -> bool {
+    /// Returns whether the peer runs, and serves this secret to this node.
+    fn is_served(&self, peer: Id, tag: NetworkTag) -> bool {
         let node = &self.network.nodes[peer];
-        node.is_alive && node.topics().contains(&topic)
+        node.serves(tag) && node.members().rules().admits_under(tag, &self.key(self.me))
     }
 
     /// Schedules a retransmission of the handshake if the peer is unreachable now and enough of
@@ -491,21 +485,20 @@ impl World<'_> {
             return;
         }
         let Some(after) = self.handshake(peer, 4, timeout) else {
-            return self
-                .schedule(timeout, SimEvent::Probed { peer, answer: Err(FailKind::Timeout) });
+            return self.schedule(
+                timeout,
+                SimEvent::Probed { tag: secrets[0], peer, answer: Err(FailKind::Timeout) },
+            );
         };
         let node = &self.network.nodes[peer];
-        let is_served =
-            |tag: &NetworkTag| node.is_alive && node.members().admits_in(*tag, &self.key(self.me));
+        let is_served = |tag: &NetworkTag| self.is_served(peer, *tag);
         let n_tried = secrets.iter().position(is_served).map_or(secrets.len(), |at| at + 1);
         let tag = secrets[n_tried - 1];
         let answer = is_served(&tag).then(|| node.own_announcement(tag)).ok_or(FailKind::NotMember);
         self.network.counts.connections += n_tried as u64;
         self.network.counts.bytes += REQUEST_BYTES * n_tried as u64;
         self.network.charge(peer, processor::HANDSHAKE_COST * n_tried as u32);
-        let before = std::mem::replace(&mut self.network.topic, tag);
-        self.schedule(after * n_tried as u32, SimEvent::Probed { peer, answer });
-        self.network.topic = before;
+        self.schedule(after * n_tried as u32, SimEvent::Probed { tag, peer, answer });
     }
 }
 

@@ -125,53 +125,48 @@ pub(crate) const SURGE: SurgeTimings = SurgeTimings {
     sync_gap: Duration::from_secs(15),
 };
 
-/// The timings of a handover, in which all nodes enter a topic together after a change of the
-/// secret or a restart of the whole network.
+/// The timings of a restart of a whole large network.
 #[derive(Debug)]
-pub(crate) struct HandoverTimings {
-    /// How long a node of a large network waits for its neighbours to enter a new topic, before it
-    /// requests links there. Origin: a guess; it allows a busy machine to pull the keyring, save it
-    /// and dial.
-    pub(crate) link: Duration,
-    /// How long a node delays its first announcement in the new topic once it has three neighbours
-    /// there, so that the others have entered too. With fewer neighbours, the announcement might
-    /// reach only a small group, so the node waits for up to [`SurgeTimings::join`]. Origin: it
-    /// allows for a pull and a dial within one continent.
+pub(crate) struct RestartTimings {
+    /// How long a node delays its first announcement once it has three neighbours, so that the
+    /// others have linked too. With fewer neighbours, the announcement might reach only a small
+    /// group, so the node waits for up to [`SurgeTimings::join`]. Origin: it allows for two dials
+    /// within one continent.
     pub(crate) announce_delay: Duration,
-    /// How long a node expects further peers in a topic after the latest one has entered it.
-    /// Origin: a guess; it is twice [`Self::link`].
+    /// How long a node expects further peers after the latest one has appeared. Origin: a guess; it
+    /// equals the timeout of a dial.
     pub(crate) fill: Duration,
-    /// How long the topic of a removed secret is kept after all peers have moved to a newer one.
-    /// Origin: the peers must first receive this node's announcement in the new topic, even if a
-    /// packet is lost.
-    pub(crate) linger: Duration,
-    /// How long a removed secret is served, unless its topic is confined. Origin: a keyring spreads
-    /// within seconds, and the operator has confirmed before that all members have the new secret.
+}
+
+pub(crate) const RESTART: RestartTimings =
+    RestartTimings { announce_delay: Duration::from_millis(500), fill: Duration::from_secs(10) };
+
+/// The timings of a change of the secret.
+#[derive(Debug)]
+pub(crate) struct SecretChangeTimings {
+    /// How long a removed secret is held, unless it is confined. Origin: a keyring spreads within
+    /// seconds, and the operator has confirmed before that all members have the new secret.
     pub(crate) removed_for: Duration,
-    /// How long a confined topic is kept for members that have not received the new secret, after
-    /// the last member has arrived in the new topic. The revoked node hears the network through
-    /// those members, so they must be cut off. Origin: a guess.
+    /// How long a confined secret is held for the members that have not received the new one. The
+    /// revoked node hears the network through those members, so they must be cut off. Origin: a
+    /// member that is silent for this long is reported as lost anyway.
     pub(crate) confined_for: Duration,
-    /// The longest time for which arrivals keep a confined topic. Origin: a guess; it is far longer
-    /// than hundreds of overloaded members need.
-    pub(crate) max_confined_for: Duration,
-    /// The interval at which a node in several topics checks for missing links and for topics to
-    /// leave. Origin: each check reads the whole table, so it does not run on every input.
-    pub(crate) review_interval: Duration,
+    /// How long a node that a neighbour has cut off for its secret waits for the keyring, before it
+    /// removes the peers that refuse it. Origin: it allows for a pull between continents.
+    pub(crate) keyring_wait: Duration,
+    /// The longest random delay of an announcement under another tag. Origin: it is half of
+    /// [`Self::removed_for`], after which a guest's old announcement is dropped.
+    pub(crate) max_announce_delay: Duration,
     /// The time after which the node completes an exclusion itself if the caller has not. Origin:
     /// it exceeds the 20 s for which `id-cli secret exclude` waits for the other nodes.
     pub(crate) finish_after: Duration,
 }
 
-pub(crate) const HANDOVER: HandoverTimings = HandoverTimings {
-    link: Duration::from_secs(5),
-    announce_delay: Duration::from_millis(500),
-    fill: Duration::from_secs(10),
-    linger: Duration::from_secs(3),
+pub(crate) const SECRET_CHANGE: SecretChangeTimings = SecretChangeTimings {
     removed_for: Duration::from_secs(10),
-    confined_for: Duration::from_secs(40),
-    max_confined_for: Duration::from_secs(300),
-    review_interval: Duration::from_millis(500),
+    confined_for: Duration::from_secs(30),
+    keyring_wait: Duration::from_secs(2),
+    max_announce_delay: Duration::from_secs(5),
     finish_after: Duration::from_secs(25),
 };
 

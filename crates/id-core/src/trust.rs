@@ -90,12 +90,11 @@ pub struct Trust<R> {
     applied: Applied,
     /// The restrictions that were last emitted.
     restrictions: Option<Restrictions>,
-    /// The topics of the last [`Output::Follow`], which the node may not have entered yet.
+    /// The secrets of the last [`Output::Follow`], which the node may not serve yet.
     followed: Vec<NetworkTag>,
-    /// The topics in which any holder of the secret was served after the last input.
+    /// The secrets of which any holder was served after the last input.
     open: BTreeSet<NetworkTag>,
-    /// The secrets that the node announces as unsaved.
-    unsaved: BTreeSet<NetworkTag>,
+
     switch: Option<PendingSwitch<R>>,
     reviewed_at: Duration,
     /// The Unix time at which the next lease of a gone peer ends.
@@ -176,7 +175,7 @@ impl<R> Trust<R> {
             restrictions: None,
             followed: Vec::new(),
             open: BTreeSet::new(),
-            unsaved: BTreeSet::new(),
+
             switch: None,
             reviewed_at: Duration::ZERO,
             lease_end: None,
@@ -476,8 +475,8 @@ impl<R> Trust<R> {
         self.outputs.extend(warnings.into_iter().map(Output::Warn));
     }
 
-    /// Withdraws the passes once a topic stops serving the holders of its secret. The topic of a
-    /// removed secret issues passes until the node has left it.
+    /// Withdraws the passes once the node stops serving the holders of a secret. A removed secret
+    /// issues passes until its hold ends.
     fn review_passes(&mut self, joined: &[NetworkTag]) {
         let is_open = |tag: &NetworkTag| {
             self.restrictions.as_ref().is_none_or(|it| !it.confined.contains(tag))
@@ -519,8 +518,7 @@ impl<R> Trust<R> {
         self.outputs.extend(responses.into_iter().map(|(to, it)| Output::Respond(to, it)));
     }
 
-    /// Switches to new secrets once their save has ended, or has taken too long. Announces the
-    /// secrets that were saved only after the node had entered their topics.
+    /// Switches to new secrets once their save has ended, or has taken too long.
     fn switch_if_due(&mut self, now: Duration) {
         let is_due =
             |it: &mut PendingSwitch<R>| self.saves.has_ended(it.save) || now >= it.deadline;
@@ -533,10 +531,6 @@ impl<R> Trust<R> {
             }
             self.outputs.extend(switch.reloads.into_iter().map(|to| Output::Respond(to, Ok(()))));
         }
-        let is_announced = || *self.secrets.unsaved_secrets() == self.unsaved;
-        if self.switch.is_none() && !self.unsaved.is_empty() && !is_announced() {
-            self.follow(None, false);
-        }
     }
 
     fn follow(&mut self, source: Option<EndpointAddr>, is_news: bool) {
@@ -544,7 +538,7 @@ impl<R> Trust<R> {
         let id = source.as_ref().map(|it| it.id);
         let follow = Follow { is_news, source: id, ..self.secrets.to_follow() };
         self.followed = follow.wanted.iter().map(Network::tag).collect();
-        self.unsaved.clone_from(&follow.unsaved);
+
         self.outputs.push_back(Output::Follow(follow, source));
     }
 

@@ -21,7 +21,6 @@ mod ban_list;
 pub(crate) mod congestion;
 #[cfg(feature = "test-util")]
 pub(crate) mod fuzz;
-mod handovers;
 pub(crate) mod link;
 mod links;
 mod peer_addr_cache;
@@ -33,9 +32,9 @@ use std::{collections::VecDeque, time::Duration};
 use futures::future::join;
 use id_core::{
     LinkCounters,
-    gossip::{Notice, wire::FrameRules},
+    gossip::{Notice, gate::Neighbourhood, wire::FrameRules},
 };
-use id_proto::{iroh_base::PublicKey, limits::MAX_GOSSIP_LEN};
+use id_proto::{NetworkTag, iroh_base::PublicKey, limits::MAX_GOSSIP_LEN};
 use iroh::{
     endpoint::Connection,
     protocol::{AcceptError, ProtocolHandler},
@@ -52,14 +51,14 @@ pub use self::app_topic::{GossipError, GossipReceiver, GossipSender, GossipTopic
 pub(crate) use self::{
     app_topic::{AppTopics, Audience},
     shared_connection::Topics,
-    swarm::{Listeners, TopicCommand},
+    swarm::{Listeners, Secrets, TopicCommand},
 };
 use self::{
     link::End,
     shared_connection::{NetworkTopics, SharedConnection},
-    swarm::{Channels, Swarm, TopicKind},
+    swarm::{Admission, Channels, Swarm, TopicKind},
 };
-use crate::net::{Access, Context, GossipCount};
+use crate::net::{Access, GossipCount};
 
 /// Timeout for flushing queued commands. Origin: a node must exit within 1.5 s even if peers hang;
 /// this, [`SHUTDOWN_TIMEOUT`] and closing the endpoint share that budget.
@@ -90,6 +89,12 @@ pub(crate) struct Topic {
 pub(crate) enum Event {
     /// An event of iroh-gossip.
     Gossip(GossipEvent),
+    /// A membership statement from a neighbour, whose link has proved the secret with this tag.
+    Statement(NetworkTag, iroh_gossip::api::Message),
+    /// The links show other secrets of the neighbours.
+    Neighbourhood(Neighbourhood),
+    /// A neighbour has closed its link, because it no longer serves this node's secret.
+    Outdated(PublicKey),
     /// The response to [`TopicCommand::Poll`].
     Links(Duration, Vec<(PublicKey, LinkCounters)>),
     /// The connection to a neighbour has ended without a `Disconnect`.
@@ -105,17 +110,17 @@ pub(crate) type Events = mpsc::Receiver<Event>;
 
 impl Topic {
     /// Subscribes to the topic of a network.
-    pub(crate) fn subscribe(context: &Context, topics: &Topics) -> (Self, Events) {
+    pub(crate) fn subscribe(secrets: Secrets, topics: &Topics) -> (Self, Events) {
+        let context = secrets.contexts[0].clone();
         let (commands, command_queue) = mpsc::channel(MAX_COMMANDS);
         let (incoming, incoming_queue) = mpsc::channel(MAX_INCOMING);
         let (event_sender, events) = mpsc::channel(MAX_EVENTS);
         let rules =
             FrameRules { topic: context.network.gossip_topic().into(), max_len: MAX_GOSSIP_LEN };
-        topics.add_network(rules.topic, incoming);
+        let kind = TopicKind::Membership(Box::new(Admission::new(secrets, incoming, topics)));
         let channels =
             Channels { commands: command_queue, incoming: incoming_queue, events: event_sender };
-        let (swarm, link_events) =
-            Swarm::new(context.clone(), rules, TopicKind::Membership, topics.clone());
+        let (swarm, link_events) = Swarm::new(context.clone(), rules, kind, topics.clone());
         let task = context.supervisor.spawn("gossip", swarm.run(link_events, channels));
         (Self { commands, queued: VecDeque::new(), task }, events)
     }

@@ -180,9 +180,7 @@ impl SignedAnnouncement {
         Ok(signed)
     }
 
-    /// Returns the version of the author's [`Keyring`](crate::Keyring), if it has one. The version
-    /// is [`Keyring::UNSAVED`](crate::Keyring::UNSAVED) while the author has not saved this
-    /// network's secret, and would lose it in a restart.
+    /// Returns the version of the author's [`Keyring`](crate::Keyring), if it has one.
     pub fn keyring(&self) -> Option<u64> {
         self.items().into_iter().find_map(wire::decode_keyring)
     }
@@ -334,6 +332,16 @@ pub(crate) fn claimed_author(signed: &[u8]) -> Option<[u8; 32]> {
     let body = signed.get(SIGNATURE_LEN..)?;
     let (wire::Head::V1(author), _) = postcard::take_from_bytes(body).ok()?;
     Some(author)
+}
+
+impl UnverifiedAnnouncement {
+    /// Returns the network tag in the bytes of a signed announcement, without decoding the rest.
+    pub fn claimed_tag(signed: &[u8]) -> Option<NetworkTag> {
+        let body = signed.get(SIGNATURE_LEN..)?;
+        let (wire::AnnouncementHead::V1(_before, tag), _) =
+            crate::portable::take_from_bytes(body).ok()?;
+        Some(NetworkTag(tag))
+    }
 }
 
 /// Returns an author's id and decompressed key. Uses a `#[doc(hidden)]` conversion of iroh-base to

@@ -71,9 +71,6 @@ pub struct Keyring {
 }
 
 impl Keyring {
-    /// The version that a node announces in a network whose secret it has not saved to disk yet.
-    pub const UNSAVED: u64 = 0;
-
     /// Derives the network of each secret, in order.
     ///
     /// # Errors

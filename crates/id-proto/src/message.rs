@@ -8,6 +8,8 @@ use crate::{
     },
     error::DecodeError,
     limits::MAX_GOSSIP_LEN,
+    network::NetworkTag,
+    signed::SIGNATURE_LEN,
     suspicion::{SignedRetraction, SignedSuspicion, UnverifiedRetraction, UnverifiedSuspicion},
     wire,
 };
@@ -56,6 +58,18 @@ impl GossipMessage {
     pub fn claimed_author(bytes: &[u8]) -> Option<[u8; 32]> {
         let (envelope, _) = crate::portable::take_from_bytes::<wire::Gossip<'_>>(bytes).ok()?;
         claimed_author(envelope.signed())
+    }
+
+    /// Like [`Self::claimed_author`], for the network tag.
+    pub fn claimed_tag(bytes: &[u8]) -> Option<NetworkTag> {
+        let (envelope, _) = crate::portable::take_from_bytes::<wire::Gossip<'_>>(bytes).ok()?;
+        if let wire::Gossip::Announce(signed) = envelope {
+            return UnverifiedAnnouncement::claimed_tag(signed);
+        }
+        // A suspicion and a retraction begin with the fields of a leave.
+        let body = envelope.signed().get(SIGNATURE_LEN..)?;
+        let (wire::LeaveBody::V1(head), _) = crate::portable::take_from_bytes(body).ok()?;
+        Some(NetworkTag(head.network_tag))
     }
 
     /// Encodes an `Announce` message.

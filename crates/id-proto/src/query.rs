@@ -287,6 +287,11 @@ impl<'a> SealedEntry<'a> {
         claimed_author(self.signed)
     }
 
+    /// Returns the announcement's network tag, without decoding the rest.
+    pub fn claimed_tag(&self) -> Option<NetworkTag> {
+        UnverifiedAnnouncement::claimed_tag(self.signed)
+    }
+
     /// Returns the peer in [`Source::Told`], if that is the source. The id may not be a valid key.
     pub fn claimed_teller(&self) -> Option<[u8; 32]> {
         match self.source {

@@ -96,6 +96,12 @@ pub(crate) enum Head {
     V1([u8; 32]),
 }
 
+/// The prefix of an [`AnnouncementBody`], up to its network tag.
+#[derive(Deserialize)]
+pub(crate) enum AnnouncementHead<'a> {
+    V1(#[serde(borrow)] ([u8; 32], Option<&'a str>, [u64; 3]), [u8; 16]),
+}
+
 #[derive(Serialize, Deserialize)]
 enum Addr<'a> {
     Relay(&'a str),

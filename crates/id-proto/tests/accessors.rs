@@ -113,6 +113,8 @@ fn claimed_author_matches_decoder() {
     for message in [GossipMessage::announce(&announced), GossipMessage::leave(&left)] {
         assert_eq!(GossipMessage::claimed_author(&message), author);
         assert_eq!(GossipMessage::claimed_author(&message[..90]), None);
+        assert_eq!(GossipMessage::claimed_tag(&message), Some(announced.network_tag));
+        assert_eq!(GossipMessage::claimed_tag(&message[..90]), None);
     }
     assert_eq!(GossipMessage::claimed_author(b""), None);
     assert_eq!(GossipMessage::claimed_author(&[3; 200]), None, "of no kind that we know");

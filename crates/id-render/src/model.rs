@@ -154,7 +154,7 @@ pub struct Counts {
     /// The number of peers that matched a filter, if any other was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selected: Option<usize>,
-    /// The number of members that the list [omits](PeerList::n_omitted), if any.
+    /// The number of members that the list omits. Only saved documents have one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub omitted: Option<u64>,
     /// The standing of the source, if its list cannot be trusted.
@@ -219,7 +219,6 @@ impl Document {
     ) -> Self {
         let mut document = Self::of_peers(header, &list.peers, node, limits, duration);
         document.set_gone(&list.gone);
-        document.set_omitted(list.n_omitted);
         document.apply_verdict(&list.verdict);
         document
     }
@@ -319,11 +318,6 @@ impl Document {
             StandingState::Expired => {}
             _ => (summary.reachable, summary.isolated) = (Some(summary.known.min(1)), Some(true)),
         }
-    }
-
-    /// Records the number of members that the list [omits](PeerList::n_omitted).
-    pub fn set_omitted(&mut self, n_omitted: u64) {
-        self.summary.omitted = (n_omitted > 0).then_some(n_omitted);
     }
 
     /// Marks this machine's node.

@@ -41,7 +41,7 @@ pub fn check_network(project: &Project) -> Result<()> {
     network::check(&Release::unpack(project, Lock::Todays)?, &project.built_binaries()?)
 }
 
-/// Rotates the secret of a network that has the release's nodes and today's.
+/// Revokes a node of a small network that has the release's nodes and today's.
 pub fn check_secret(project: &Project) -> Result<()> {
     secret::check(&Release::unpack(project, Lock::Todays)?, &project.built_binaries()?)
 }

@@ -284,6 +284,7 @@ fn resumed(settings: &PeersSettings, header: &Header) -> Result<Option<(Journal,
         seeds: seeds.iter().map(|seed| seed.id).collect(),
         max_peers: settings.limits.max_peers.get(),
         network_tag: settings.network.tag(),
+        is_private: settings.network.is_private(),
     };
     let (journal, past) = Journal::open(path, header, &frame, SystemTime::now())?;
     if settings.output.progress.shows_progress() && past.n_answers() > 0 {

@@ -296,6 +296,10 @@ pub(crate) fn lost(then: &Value, now: &Value, at: &str) -> Vec<String> {
     }
 }
 
+/// The counters whose removal the changelog announces.
+const REMOVED_COUNTERS: [&str; 3] =
+    [".secrets_settled", ".under_other_secrets", ".under_removed_secrets"];
+
 #[tokio::test(flavor = "multi_thread")]
 async fn released_json_fields_are_kept() {
     let nodes = Nodes::keepers_in(3, &id_proto::Network::public()).await;
@@ -325,7 +329,9 @@ async fn released_json_fields_are_kept() {
         let of_type = |then: &Value| now.iter().find(|now| now["type"] == then["type"]);
         for then in &then {
             let now = of_type(then).unwrap_or_else(|| panic!("{file}: {}", ended.err));
-            assert_eq!(lost(then, now, file), [""; 0]);
+            let mut lost = lost(then, now, file);
+            lost.retain(|it| !REMOVED_COUNTERS.iter().any(|name| it.ends_with(name)));
+            assert_eq!(lost, [""; 0]);
         }
     }
     nodes.stop().await;

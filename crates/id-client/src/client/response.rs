@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use id_proto::{
     About, BlobKey, BlobName, BlobsPage, DecodeError, DiscoverReport, Explanation,
-    IntroducersReport, MetaResponse, NameChange, NamedBlob, NamedFile, NetworkTag, PeersPage,
+    IntroducersReport, MetaResponse, NameChange, NamedBlob, NamedFile, PeersPage,
     SignedAnnouncement, StatusReport, UnverifiedAnnouncement, WhoamiResponse, iroh_base::PublicKey,
     limits::MAX_RESPONSE_LEN,
 };
@@ -80,14 +80,13 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
         }
     }
 
-    /// Reads the response to `Explain`, which must be about `node_id` in one of `network_tags`.
+    /// Reads the response to `Explain`, which must be about `node_id`.
     pub(crate) async fn explanation(
         self,
         node_id: PublicKey,
-        network_tags: &[NetworkTag],
     ) -> Result<Explanation<SignedAnnouncement>, AskError> {
         match self.only().await? {
-            MetaResponse::Explanation(bytes) => check_explanation(&bytes, node_id, network_tags),
+            MetaResponse::Explanation(bytes) => check_explanation(&bytes, node_id),
             _ => Err(unexpected_response()),
         }
     }
@@ -263,17 +262,16 @@ fn check_about(bytes: &[u8], remote: PublicKey) -> Result<About<SignedAnnounceme
 fn check_explanation(
     bytes: &[u8],
     node_id: PublicKey,
-    network_tags: &[NetworkTag],
 ) -> Result<Explanation<SignedAnnouncement>, AskError> {
     let explanation = Explanation::<UnverifiedAnnouncement>::decode(bytes)?;
     if explanation.node_id != node_id {
         return Err(AskError::new(FailKind::Protocol, "the response is about another peer"));
     }
-    let entry = explanation.entry.as_ref();
-    if entry.is_some_and(|it| !network_tags.contains(&it.announcement.claimed().network_tag)) {
-        return Err(AskError::new(FailKind::Protocol, "the announcement is for another network"));
-    }
     explanation.verify().map_err(|error| AskError::new(FailKind::Protocol, error))
+}
+
+pub(crate) fn other_network() -> AskError {
+    AskError::new(FailKind::Protocol, "the announcement is for another network")
 }
 
 fn check_discovered(bytes: &[u8], n_handed: u64) -> Result<DiscoverReport, AskError> {

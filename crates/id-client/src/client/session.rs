@@ -1,6 +1,10 @@
 //! A connection to one peer.
 
-use std::{fmt, iter, sync::Arc, time::Duration};
+use std::{
+    fmt, iter,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures::{
     Stream, StreamExt, TryFutureExt, TryStreamExt,
@@ -22,7 +26,7 @@ use crate::{
     client::{
         Socket, failure,
         irpc_connection::IrpcConnection,
-        response::{Pages, ResponseReader, Whoami},
+        response::{Pages, ResponseReader, Whoami, other_network},
     },
     clock::{Instant, sleep},
     entry::{UnverifiedEntry, VerifiedEntry},
@@ -50,6 +54,9 @@ pub struct Session {
     pub(super) proof: MembershipProof,
     /// The tags of the network's current and other secrets.
     pub(super) network_tags: Arc<[NetworkTag]>,
+    pub(super) network: Arc<Network>,
+    /// Whether the peer has proved a secret of `network`, if it was asked to.
+    pub(super) vouched: Arc<OnceLock<bool>>,
     first_route: Route,
     pub(super) timeout: Duration,
 }
@@ -100,10 +107,16 @@ impl Session {
         Ok(Self::on(Link::Local(socket.clone()), route, network, timeout))
     }
 
+    /// Returns a session on this connection with the proof and the tags of `network`.
+    pub(super) fn in_network(&self, network: &Network) -> Self {
+        Self::on(self.link.clone(), self.first_route, network, self.timeout)
+    }
+
     fn on(link: Link, first_route: Route, network: &Network, timeout: Duration) -> Self {
         let (me, peer) = link.ends();
         let (proof, network_tags) = (network.prove(&me, &peer), network.tags().into());
-        Self { link, proof, network_tags, first_route, timeout }
+        let (network, vouched) = (Arc::new(network.clone()), Arc::default());
+        Self { link, proof, network_tags, network, vouched, first_route, timeout }
     }
 
     /// Returns the caller's proof of membership in `network`.
@@ -124,11 +137,6 @@ impl Session {
     /// Returns whether that socket is the one for users without the secret.
     pub(crate) fn is_guest(&self) -> bool {
         matches!(&self.link, Link::Local(socket) if socket.is_guest())
-    }
-
-    /// Returns whether the caller accepts announcements with `tag`.
-    pub(crate) fn knows(&self, tag: NetworkTag) -> bool {
-        self.is_guest() || self.network_tags.contains(&tag)
     }
 
     /// Verifies an announcement that this session has received, unless this machine's node has done
@@ -227,7 +235,13 @@ impl Session {
             let request = ExplainRequest::new(Some(session.proof), &node_id);
             let response = async {
                 let response = session.send_request(MetaRequest::Explain(request)).await?;
-                response.explanation(node_id, &session.network_tags).await
+                let explanation = response.explanation(node_id).await?;
+                let tag = explanation.entry.as_ref().map(|it| it.announcement.network_tag);
+                session.vouch_for(tag).await?;
+                match tag.is_none_or(|it| session.knows(it)) {
+                    true => Ok(explanation),
+                    false => Err(other_network()),
+                }
             };
             session.with_deadline(response).await
         }

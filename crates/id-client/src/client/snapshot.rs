@@ -6,7 +6,7 @@
 use std::{future::ready, sync::Arc};
 
 use futures::{
-    Stream, StreamExt, TryFutureExt, TryStreamExt,
+    StreamExt, TryFutureExt, TryStreamExt,
     stream::{self, BoxStream},
 };
 use id_proto::{
@@ -18,7 +18,7 @@ use iroh::EndpointAddr;
 use super::{
     Client, MAX_ENTRIES, Session,
     dial::Sent,
-    merged_tables,
+    fallback,
     response::{Pages, ResponseReader},
     session::Recv,
     states::MAX_STATES,
@@ -60,6 +60,8 @@ pub struct TableRequest {
 #[derive(Debug)]
 pub enum TablePart {
     Reply(Reply),
+    /// The node has proved the secret, so that its further entries may have any tag.
+    Vouched,
     Held(HeldEntries),
     Report(Box<Report>),
 }
@@ -96,9 +98,7 @@ impl Client {
     /// Requests the table of `peer`. The stream is that of [`crate::Transport::list_peers`], with
     /// further parts. Unless it fails, it has a report if the request's scope asks for one and the
     /// node has the client's current secret.
-    pub(crate) fn request_table(&self, peer: EndpointAddr, mut request: TableRequest) -> Parts {
-        // The tables under several secrets are merged by their entries, so all must be sent.
-        request.baseline.take_if(|_| !self.network.accepted().is_empty());
+    pub(crate) fn request_table(&self, peer: EndpointAddr, request: TableRequest) -> Parts {
         let client = self.clone();
         let parts = async move {
             let sent = client.within_timeout(client.send_snapshot(peer, &request));
@@ -116,8 +116,7 @@ impl Client {
         wanted: &TableRequest,
     ) -> Result<Sent, AskError> {
         let request = |proof: MembershipProof| {
-            let former = self.network.former().iter().copied();
-            let mut request = SnapshotRequest::new(Some(proof), MAX_ENTRIES, former);
+            let mut request = SnapshotRequest::new(Some(proof), MAX_ENTRIES, []);
             request.wants_status = wanted.scope != Scope::Entries;
             request.max_states = if wanted.scope == Scope::States { MAX_STATES } else { 0 };
             request.held = wanted.baseline.as_deref().map(Baseline::describe);
@@ -146,7 +145,7 @@ impl Client {
             // After `NotMember`, the node may still have a table under another accepted secret.
             Err(error) => (Vec::new(), stream::once(ready(Err(error))).boxed()),
         };
-        let pages = as_parts(self.with_other_tables(&session, pages));
+        let pages = self.as_parts(&session, pages);
         Ok(stream::iter(preface).map(Ok).chain(pages).boxed())
     }
 
@@ -174,7 +173,7 @@ impl Client {
                     }
                     Ok(SnapshotItem::State(peer)) if n_states < max_states => {
                         n_states += 1;
-                        states.extend(session.stated(peer)?);
+                        states.extend(session.stated(peer).await?);
                     }
                     Ok(SnapshotItem::State(_)) => return Err(invalid("too many states")),
                     Ok(_) | Err(DecodeError::UnknownVersion { .. }) => {}
@@ -186,7 +185,7 @@ impl Client {
         if *scope != Scope::Entries {
             let status = status.ok_or_else(|| invalid("the response lacks the status"))?;
             session.complete_states(&mut states).await;
-            let reading = Reading::of(status, &self.network);
+            let reading = Reading::of(status);
             let states = (*scope == Scope::States).then_some(states);
             parts.push(TablePart::Report(Box::new(Report { reading, states })));
         }
@@ -199,15 +198,15 @@ impl Client {
 
     /// Gets the same parts from a server without `Snapshot`. The report has no states.
     fn list_minimal_server(self, session: Session, scope: Scope) -> Parts {
-        let pages = self.with_other_tables(&session, session.list_peers(MAX_ENTRIES).boxed());
+        let pages = self.as_parts(&session, session.list_peers(MAX_ENTRIES).boxed());
         if scope == Scope::Entries {
-            return as_parts(pages).boxed();
+            return pages;
         }
         let report = async move {
-            let reading = request_verdict(&self, &session).await;
+            let reading = request_verdict(&session).await;
             Ok(TablePart::Report(Box::new(Report { reading, states: None })))
         };
-        let parts = as_parts(pages).chain(stream::once(report));
+        let parts = pages.chain(stream::once(report));
         // End after the first error, as the pages do.
         stream::try_unfold(parts.boxed(), |mut parts| async move {
             Ok(parts.try_next().await?.map(|part| (part, parts)))
@@ -215,17 +214,21 @@ impl Client {
         .boxed()
     }
 
-    /// Appends the node's tables under the client's other accepted secrets.
-    fn with_other_tables(&self, session: &Session, first: PageStream) -> PageStream {
-        let others = session.for_accepted_secrets(&self.network);
-        merged_tables::tables(first, others, MAX_ENTRIES)
+    /// Returns the parts for the pages of a table, which is requested again under the client's other
+    /// secrets if the node refuses the first.
+    fn as_parts(&self, session: &Session, first: PageStream) -> Parts {
+        let (others, session) = (session.for_accepted_secrets(&self.network), session.clone());
+        let parts = fallback::pages(first, others, MAX_ENTRIES).and_then(move |page| {
+            let session = session.clone();
+            async move {
+                let page =
+                    TablePart::Reply(Reply::Page(session.clone().vouch_for_page(page).await?));
+                let vouched = session.is_vouched().then_some(TablePart::Vouched);
+                Ok(stream::iter(vouched.into_iter().chain([page])).map(Ok))
+            }
+        });
+        parts.try_flatten().boxed()
     }
-}
-
-fn as_parts(
-    pages: impl Stream<Item = Result<PeersPage, AskError>>,
-) -> impl Stream<Item = Result<TablePart, AskError>> {
-    pages.map_ok(|page| TablePart::Reply(Reply::Page(page)))
 }
 
 fn invalid(why: &str) -> AskError {

@@ -63,7 +63,7 @@ impl Session {
         let mut peers = Vec::new();
         while let Some(page) = self.with_deadline(pages.next()).await? {
             for item in page.items() {
-                peers.extend(self.stated(item?)?);
+                peers.extend(self.stated(item?).await?);
             }
         }
         self.complete_states(&mut peers).await;
@@ -88,7 +88,7 @@ impl Session {
     }
 
     /// Decodes and verifies an item. Returns `None` for an unknown state or another network.
-    pub(super) fn stated(
+    pub(super) async fn stated(
         &self,
         item: &[u8],
     ) -> Result<Option<StatedPeer<SignedAnnouncement>>, AskError> {
@@ -97,8 +97,9 @@ impl Session {
         else {
             return Ok(None);
         };
-        // The announcement may predate a secret rotation.
-        if !self.knows(entry.announcement.claimed().network_tag) {
+        let tag = entry.announcement.claimed().network_tag;
+        self.vouch_for([tag]).await?;
+        if !self.knows(tag) {
             return Ok(None);
         }
         let entry = self.entry(entry).map_err(|error| AskError::new(FailKind::Protocol, error))?;

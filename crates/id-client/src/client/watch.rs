@@ -7,8 +7,8 @@ use futures::{
     stream::{self, BoxStream},
 };
 use id_proto::{
-    DecodeError, MetaRequest, Peer, PeerEvent, PeerState, PeersPage, StatusReport, TagSet,
-    UnverifiedAnnouncement, WatchItem, WatchRequest,
+    DecodeError, MetaRequest, NetworkTag, Peer, PeerEvent, PeerState, PeersPage, StatusReport,
+    TagSet, UnverifiedAnnouncement, WatchItem, WatchRequest,
 };
 use tokio::io::AsyncRead;
 
@@ -53,12 +53,12 @@ impl Client {
         let client = self.clone();
         let updates = async move {
             let others = session.for_accepted_secrets(&client.network);
-            let (others, former) = (others.iter().map(|it| it.proof), client.network.former());
-            let request = WatchRequest::new(Some(session.proof), others.collect(), former.to_vec());
+            let others = others.iter().map(|it| it.proof).collect();
+            let request = WatchRequest::new(Some(session.proof), others, []);
             let request = session.send_request(MetaRequest::Watch(request));
             let response = session.with_deadline(request).await?;
             Ok(stream::try_unfold(response, move |response| {
-                read_run(client.clone(), session.clone(), response).map_ok(Some)
+                read_run(session.clone(), response).map_ok(Some)
             }))
         };
         updates.try_flatten_stream().boxed()
@@ -67,7 +67,6 @@ impl Client {
 
 /// Reads a run of pages, and returns it with the response's rest.
 async fn read_run<R: AsyncRead + Unpin>(
-    client: Client,
     session: Session,
     response: ResponseReader<R>,
 ) -> Result<(Update, ResponseReader<R>), AskError> {
@@ -78,6 +77,8 @@ async fn read_run<R: AsyncRead + Unpin>(
         if page.items().next().is_none() {
             continue;
         }
+        let unknown = page.items().flatten().filter_map(tag_of).find(|it| !session.knows(*it));
+        session.vouch_for(unknown).await?;
         let sender = session.clone();
         for item in Checker::new().run(move || check_page(&page, &sender)).await? {
             match item {
@@ -89,7 +90,7 @@ async fn read_run<R: AsyncRead + Unpin>(
         }
     }
     let update = match (status, missed) {
-        (Some(status), _) => snapshot(listed, Reading::of(status, &client.network), &session)?,
+        (Some(status), _) => snapshot(listed, Reading::of(status), &session)?,
         (None, Some(_)) => Update::Missed(missed),
         (None, None) => Update::Events(events),
     };
@@ -104,6 +105,12 @@ fn snapshot(peers: Vec<Peer>, reading: Reading, session: &Session) -> Result<Upd
         return Err(AskError::new(FailKind::NotMember, "the node is in another network"));
     }
     Ok(Update::Snapshot(peers, reading))
+}
+
+/// Returns the network tag of an item's announcement, without checking the item.
+fn tag_of(item: &[u8]) -> Option<NetworkTag> {
+    let WatchItem::Peer { announcement, .. } = WatchItem::decode(item).ok()? else { return None };
+    UnverifiedAnnouncement::claimed_tag(announcement)
 }
 
 fn check_page(page: &PeersPage, session: &Session) -> Result<Vec<Item>, AskError> {

@@ -289,6 +289,10 @@ impl Crawl {
                 self.continue_request(request);
             }
             Some(Ok(TablePart::Reply(Reply::Page(page)))) => self.check(request, page),
+            Some(Ok(TablePart::Vouched)) => {
+                self.state.on_vouched(from);
+                self.continue_request(request);
+            }
             Some(Ok(TablePart::Held(entries))) => {
                 self.events.extend(self.state.on_held(from, &entries, clock::unix_secs()));
                 self.continue_request(request);
@@ -329,7 +333,7 @@ impl Crawl {
             self.events.extend(self.state.on_page(request.peer, &page, now));
             return self.continue_request(request);
         }
-        let page = self.state.look_at(page, now);
+        let page = self.state.look_at(&request.peer, page, now);
         if page.n_news() <= MAX_INLINE_ENTRIES {
             return self.take_checked(request, page.check());
         }

@@ -16,7 +16,7 @@ use std::{
 };
 
 use id_proto::{
-    NetworkTag, SignedAnnouncement,
+    Network, NetworkTag, SignedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
 
@@ -59,6 +59,9 @@ pub(crate) struct CrawlState {
     limits: Limits,
     /// The tags of the network's current and other secrets.
     network_tags: Arc<[NetworkTag]>,
+    is_private: bool,
+    /// The responders that have proved the secret, and may therefore list entries with any tag.
+    vouching: BTreeSet<PublicKey>,
     own_id: Option<PublicKey>,
     peers: Peers,
     /// The last peer number assigned. Numbers of evicted peers are not reused.
@@ -120,6 +123,8 @@ impl CrawlState {
         let mut state = Self {
             limits,
             network_tags: [network_tag].into(),
+            is_private: false,
+            vouching: BTreeSet::new(),
             own_id,
             peers: Peers::default(),
             last_number: OWN_NUMBER,
@@ -146,9 +151,14 @@ impl CrawlState {
         state
     }
 
-    /// Accepts entries with any of these network tags.
-    pub(crate) fn network_tags(self, tags: Vec<NetworkTag>) -> Self {
-        Self { network_tags: tags.into(), ..self }
+    /// Accepts entries with any of the tags of `network`.
+    pub(crate) fn network(self, network: &Network) -> Self {
+        Self { network_tags: network.tags().into(), is_private: network.is_private(), ..self }
+    }
+
+    /// Records that `from` has proved the secret.
+    pub(crate) fn on_vouched(&mut self, from: PublicKey) {
+        self.vouching.insert(from);
     }
 
     /// Sets the filter for announced addresses. By default all are allowed.

@@ -17,8 +17,7 @@ pub struct PeerList {
     pub gone: Vec<Peer>,
     /// Whether the list is complete, or why not.
     pub verdict: Verdict,
-    /// The number of members that a complete list omits, because they have not followed a change of
-    /// the secret. A client that has only the current secret cannot verify them.
+    /// Always 0: a complete list has all members, also while the secret changes.
     pub n_omitted: u64,
 }
 
@@ -29,7 +28,6 @@ impl PeerList {
         table: Vec<Peer>,
         states: Vec<StatedPeer<SignedAnnouncement>>,
         verdict: Verdict,
-        n_omitted: u64,
     ) -> Self {
         let mut states: BTreeMap<_, _> =
             states.into_iter().map(|it| (it.entry.announcement.node_id, it)).collect();
@@ -41,6 +39,6 @@ impl PeerList {
         peers.sort_by_key(|it| it.id);
         let now = UNIX_EPOCH + unix_time();
         let gone = states.into_values().filter(|it| !it.state.is_present());
-        Self { peers, gone: gone.map(|it| Peer::stated(it, now)).collect(), verdict, n_omitted }
+        Self { peers, gone: gone.map(|it| Peer::stated(it, now)).collect(), verdict, n_omitted: 0 }
     }
 }

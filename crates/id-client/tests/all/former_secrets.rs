@@ -1,14 +1,17 @@
-//! Listings by a client that knows former secrets.
+//! Listings of a table whose entries have the tags of former secrets.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
 
-use futures::{StreamExt, TryStreamExt};
+use futures::TryStreamExt;
 use id_client::{
-    Client, FailKind, MAX_ENTRIES, Reply, Transport,
+    Client, Crawler, FailKind, Limits,
     frame::read_frame,
     id_proto::{
-        ErrorCode, ListAllPeersRequest, ListPeersRequest, MetaRequest, MetaResponse, Network,
-        PeersPage, Source, limits::MAX_REQUEST_LEN, version::META_ALPN,
+        ErrorCode, MetaRequest, MetaResponse, Network, PeersPage, Source, limits::MAX_REQUEST_LEN,
+        version::META_ALPN,
     },
     iroh::Endpoint,
 };
@@ -20,121 +23,88 @@ fn network(secret: &str) -> Network {
     Network::derive("topic", secret).unwrap()
 }
 
-fn informed() -> Network {
-    network("new").formerly([network("old").tag()])
-}
-
 /// Returns a page with one peer under each of `secrets`.
-async fn page(secrets: &[&str], more: bool) -> MetaResponse {
+async fn page(secrets: &[&str]) -> MetaResponse {
     let mut page = PeersPage::default();
     for secret in secrets {
         let peer = Server::honest(network(secret)).await;
         assert!(page.push(&peer.entry(Source::Gossip)));
         peer.close().await;
     }
-    page.more = more;
     MetaResponse::Peers(page)
 }
 
-/// The requests of each connection.
-type Log = Arc<Mutex<Vec<Vec<MetaRequest>>>>;
-
-/// Responds to `ListAllPeers` with `all`, and to other requests with `plain`.
-async fn serve(endpoint: Endpoint, all: Vec<MetaResponse>, plain: MetaResponse, log: Log) {
+/// Serves `table` to any caller. It responds to `Authenticate` with its proof of `secret`, or is busy
+/// if it has none.
+async fn serve(
+    endpoint: Endpoint,
+    table: MetaResponse,
+    secret: Option<&str>,
+    n_proofs: Arc<AtomicUsize>,
+) {
     while let Some(incoming) = endpoint.accept().await {
         let connection = incoming.await.unwrap();
-        log.lock().unwrap().push(Vec::new());
         while let Ok((mut send, mut recv)) = connection.accept_bi().await {
             let bytes = read_frame(&mut recv, MAX_REQUEST_LEN).await.unwrap().unwrap();
-            let request = MetaRequest::decode(&bytes).unwrap();
-            let responses = match request {
-                MetaRequest::ListAllPeers(_) => &all[..],
-                _ => std::slice::from_ref(&plain),
+            let response = match (MetaRequest::decode(&bytes).unwrap(), secret) {
+                (MetaRequest::ListPeers(_), _) => table.clone(),
+                (MetaRequest::Authenticate(_), Some(secret)) => {
+                    n_proofs.fetch_add(1, Ordering::Relaxed);
+                    let mut page = PeersPage::default();
+                    assert!(
+                        page.push(&network(secret).prove(&endpoint.id(), &connection.remote_id()))
+                    );
+                    MetaResponse::Peers(page)
+                }
+                (MetaRequest::Authenticate(_), None) => {
+                    MetaResponse::error(ErrorCode::Busy, "later")
+                }
+                _ => MetaResponse::error(ErrorCode::Unsupported, "unknown request"),
             };
-            log.lock().unwrap().last_mut().unwrap().push(request);
-            let bytes: Vec<_> = responses.iter().flat_map(|it| frame(it.encode())).collect();
-            send.write_all(&bytes).await.unwrap();
+            send.write_all(&frame(response.encode())).await.unwrap();
             send.finish().unwrap();
         }
     }
 }
 
-/// An expected request, with the secret of its proof.
-enum Request {
-    All(&'static str),
-    Plain(&'static str),
-}
-
-/// Lists a server's table directly, over a session, and as a crawl does. Each listing must send
-/// `requests` on one connection, and yield `n_entries` and then `error`.
-async fn check(
-    client_network: Network,
-    all: Vec<MetaResponse>,
-    requests: &[Request],
-    (n_entries, error): (usize, Option<FailKind>),
-) {
-    let (server, endpoint, log) = (bind(Some(META_ALPN)).await, bind(None).await, Log::default());
-    let mut tasks = JoinSet::new();
-    tasks.spawn(serve(server.clone(), all, page(&["new"], false).await, log.clone()));
-    let client = Client::new(endpoint.clone()).with_network(client_network);
-
-    let direct = client.list_peers(server.addr()).map_ok(|_| 1).collect::<Vec<_>>().await;
-    let session = client.connect(server.addr()).await.unwrap();
-    let over = client.list_peers_over(&session, MAX_ENTRIES).map_ok(|_| 1).collect().await;
-    session.close();
-    let crawled =
-        Transport::list_peers(&client, server.addr(), MAX_ENTRIES).map_ok(|it| match it {
-            Reply::Page(page) => page.items().count(),
-            _ => 0,
-        });
-    for listing in [direct, over, crawled.collect().await] {
-        assert_eq!(listing.iter().flatten().sum::<usize>(), n_entries);
-        assert_eq!(listing.into_iter().find_map(Result::err).map(|it| it.kind), error);
+/// Lists a table with entries under `tags` from a server that proves `secret`, directly and by a
+/// crawl. Returns the number of entries, and of the proofs that the first listing has requested.
+async fn list(
+    client: Network,
+    tags: &[&str],
+    secret: Option<&'static str>,
+) -> (Result<usize, FailKind>, usize) {
+    let (server, endpoint) = (bind(Some(META_ALPN)).await, bind(None).await);
+    let (mut tasks, n_proofs) = (JoinSet::new(), Arc::new(AtomicUsize::new(0)));
+    tasks.spawn(serve(server.clone(), page(tags).await, secret, n_proofs.clone()));
+    let listing =
+        Client::new(endpoint.clone()).with_network(client.clone()).list_peers(server.addr());
+    let listed = listing.try_collect::<Vec<_>>().await.map(|it| it.len()).map_err(|it| it.kind);
+    let n_proofs = n_proofs.load(Ordering::Relaxed);
+    if let Ok(n_listed) = listed {
+        let crawler = Crawler::builder(endpoint.clone()).network(client).seeds([server.addr()]);
+        let crawl = crawler.limits(Limits { max_depth: 0.into(), ..Limits::default() }).start();
+        assert_eq!(crawl.run().await.peers.len(), 1 + n_listed);
     }
-
-    let proof = |secret| Some(network(secret).prove(&endpoint.id(), &server.id()));
-    let expected = requests.iter().map(|request| match *request {
-        Request::All(secret) => {
-            let former = [network("old").tag()];
-            MetaRequest::ListAllPeers(ListAllPeersRequest::new(proof(secret), MAX_ENTRIES, former))
-        }
-        Request::Plain(secret) => MetaRequest::ListPeers(ListPeersRequest {
-            proof: proof(secret),
-            max_entries: MAX_ENTRIES,
-        }),
-    });
-    assert_eq!(*log.lock().unwrap(), vec![expected.collect::<Vec<_>>(); 3]);
     endpoint.close().await;
     server.close().await;
+    (listed, n_proofs)
 }
 
 #[tokio::test]
-async fn former_tags_add_peers_under_removed_secrets() {
-    let all = vec![page(&["new"], true).await, page(&["old", "old"], false).await];
-    check(informed(), all, &[Request::All("new")], (3, None)).await;
+async fn unknown_tags_are_accepted_only_from_a_holder_of_the_secret() {
+    let tags = ["new", "old", "older"];
+    assert_eq!(list(network("new"), &tags, Some("new")).await, (Ok(3), 1));
+    assert_eq!(list(network("new"), &tags, Some("old")).await, (Ok(1), 1));
 }
 
 #[tokio::test]
-async fn client_without_former_tags_sends_list_peers() {
-    check(network("new"), vec![], &[Request::Plain("new")], (1, None)).await;
+async fn known_tags_need_no_proof() {
+    let informed = network("new").formerly([network("old").tag()]);
+    assert_eq!(list(informed, &["new", "old"], Some("new")).await, (Ok(2), 0));
 }
 
 #[tokio::test]
-async fn unsupported_falls_back_on_the_same_connection() {
-    let all = vec![MetaResponse::error(ErrorCode::Unsupported, "unknown request 25")];
-    check(informed(), all, &[Request::All("new"), Request::Plain("new")], (1, None)).await;
-}
-
-#[tokio::test]
-async fn other_and_later_errors_do_not_fall_back() {
-    let all = vec![MetaResponse::error(ErrorCode::Busy, "later")];
-    check(informed(), all, &[Request::All("new")], (0, Some(FailKind::Busy))).await;
-    let all = vec![page(&["new"], true).await, MetaResponse::error(ErrorCode::Unsupported, "no")];
-    check(informed(), all, &[Request::All("new")], (1, Some(FailKind::Unsupported))).await;
-}
-
-#[tokio::test]
-async fn accepted_secrets_are_listed_with_list_peers() {
-    let (client, all) = (informed().accepting(network("next")), vec![page(&["old"], false).await]);
-    check(client, all, &[Request::All("new"), Request::Plain("next")], (2, None)).await;
+async fn list_fails_instead_of_omitting_members_if_the_proof_does() {
+    assert_eq!(list(network("new"), &["new", "old"], None).await, (Err(FailKind::Busy), 0));
 }

@@ -532,12 +532,12 @@ impl Mesh {
     }
 
     /// Uses a new broadcast to test whether the spare links are redundant, if a trial is due. No
-    /// trial starts shortly after a ban, or during the handover to a new secret, when it would
+    /// trial starts shortly after a ban, or while the whole network restarts, when it would
     /// delay a peer's only announcement.
     fn start_trial(&mut self, content: &[u8], from: Option<PublicKey>) {
         let is_due = self.redundancy.is_due(self.now) && self.now >= self.ban_guard_until;
         let is_urgent = self.config.has_statements && !wire::is_announcement(content);
-        if !is_due || is_urgent || self.policy.is_in_handover {
+        if !is_due || is_urgent || self.policy.is_resuming {
             return;
         }
         let peers: Vec<_> = self.neighbours.spare().filter(|peer| Some(*peer) != from).collect();

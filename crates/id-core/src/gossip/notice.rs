@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 
-use id_proto::{MembershipProof, Nonce, iroh_base::PublicKey};
+use id_proto::{MembershipProof, Nonce, iroh_base::PublicKey, limits::MAX_SECRETS};
 use serde::{Deserialize, Serialize};
 
 use super::wire::PING;
@@ -22,6 +22,9 @@ pub(super) const MAX_REFERRALS: usize = 3;
 const MAX_LEN: usize = 2 + MAX_REFERRALS * PublicKey::LENGTH;
 /// The first byte of [`Notice::Roster`], which may fill its frame.
 const ROSTER: u8 = 7;
+/// The first byte of [`Notice::Secrets`], and its length with a proof for each secret of a keyring.
+const SECRETS: u8 = 9;
+const MAX_SECRETS_LEN: usize = 3 + MAX_SECRETS * size_of::<MembershipProof>();
 /// The first byte of [`Notice::Receipts`], which may do so too.
 const RECEIPTS: u8 = 11;
 /// The rate-limit cost of a roll call's notices, which share a queue of their own. Origin: this cost
@@ -60,11 +63,15 @@ pub enum Notice {
     Forwarded,
     /// The sender's roster and keyrings.
     Roster(RosterUpdate),
-    /// The sender has joined the topic of another secret. The field proves that it holds that
-    /// secret.
+    /// Never sent, and ignored.
     Entered(MembershipProof),
-    /// Number 9, which is not assigned.
-    Unassigned(Unassigned),
+    /// The secrets that the sender accepts.
+    Secrets {
+        /// The sender's proof of each of them.
+        proofs: Vec<MembershipProof>,
+        /// Whether valid statements may have the tags of other secrets than the one in use.
+        has_other_tags: bool,
+    },
     /// The query of a [roll call](crate::roll_call).
     RollCall {
         /// The value that the signatures of the receipts must cover.
@@ -81,10 +88,6 @@ pub enum Notice {
     },
 }
 
-/// The content of a notice that can be neither sent nor decoded.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Unassigned {}
-
 /// The size of a neighbour set, coarse enough to change rarely. Append only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Degree {
@@ -100,7 +103,7 @@ impl Notice {
     /// Returns the cost for the link's rate limit, in messages.
     pub(super) fn cost(&self) -> u32 {
         match self {
-            Self::Roster(_) | Self::Entered(_) => SHARED_QUEUE_COST,
+            Self::Roster(_) | Self::Secrets { .. } => SHARED_QUEUE_COST,
             Self::RollCall { .. } | Self::Receipts { .. } => ROLL_CALL_COST,
             _ => 1,
         }
@@ -116,6 +119,7 @@ impl Notice {
         let bytes = frame.strip_prefix(&PING)?;
         let len = match *bytes.first()? {
             ROSTER => bytes.len(),
+            SECRETS => bytes.len().min(MAX_SECRETS_LEN),
             // The number of receipts follows the nonce.
             RECEIPTS if usize::from(*bytes.get(1 + size_of::<Nonce>())?) <= MAX_RECEIPTS => {
                 bytes.len()
@@ -152,6 +156,16 @@ mod tests {
         Notice::Roster(RosterUpdate { kind, summary, n_records: 300, records })
     }
 
+    fn secrets(n: usize) -> Notice {
+        Notice::Secrets { proofs: vec![[3; 32]; n], has_other_tags: true }
+    }
+
+    #[test]
+    fn proofs_are_limited_to_those_of_a_keyring() {
+        assert!(Notice::from_frame(&secrets(MAX_SECRETS).to_frame()).is_some());
+        assert_eq!(Notice::from_frame(&secrets(MAX_SECRETS + 1).to_frame()), None);
+    }
+
     #[test]
     fn bytes_are_pinned_and_read_as_a_ping_by_iroh_gossip() {
         let peer = SecretKey::from_bytes(&[1; 32]).public();
@@ -173,6 +187,7 @@ mod tests {
             (update(UpdateKind::Partial, Vec::new()), [&[7, 1][..], &state, &[0]].concat()),
             (update(UpdateKind::Greeting, Vec::new()), [&[7, 2][..], &state, &[0]].concat()),
             (Notice::Entered([3; 32]), [&[8][..], &[3; 32]].concat()),
+            (secrets(1), [&[9, 1][..], &[3; 32], &[1]].concat()),
             (
                 Notice::RollCall { nonce: [3; 16], awaited: [4; 16] },
                 [&[10][..], &[3; 16], &[4; 16]].concat(),

@@ -6,7 +6,7 @@
 //! fails, it silently sends nothing more to that neighbour. This module admits nothing that could
 //! produce an oversized frame.
 
-use id_proto::{GossipMessage, iroh_base::PublicKey};
+use id_proto::{GossipMessage, NetworkTag, iroh_base::PublicKey};
 use iroh_gossip::{
     TopicId,
     proto::{self, PeerData},
@@ -57,6 +57,8 @@ pub enum InboundFrame {
         message: Box<Message>,
         /// The claimed author, which is not verified yet.
         author: Option<[u8; 32]>,
+        /// The claimed network tag.
+        tag: Option<NetworkTag>,
         /// Whether the statement is an announcement.
         is_announcement: bool,
     },
@@ -96,6 +98,7 @@ pub fn decode(rules: FrameRules, frame: &[u8]) -> Result<(InboundFrame, u32), Ma
             InboundFrame::Statement {
                 message: read(topic, frame)?,
                 author,
+                tag: GossipMessage::claimed_tag(content),
                 is_announcement: is_announcement(content),
             }
         }
@@ -203,6 +206,14 @@ pub(super) fn neighbour_request(priority: Priority, data: &PeerData) -> Option<V
     };
     let addrs = Some(data.as_bytes()).filter(|addrs| !addrs.is_empty());
     postcard::to_stdvec(&Wire::Swarm(Swarm::Neighbor { priority, addrs })).ok()
+}
+
+/// Returns the payload of a broadcast.
+pub(super) fn content(message: &Message) -> Vec<u8> {
+    match postcard::from_bytes(&write(message).unwrap_or_default()) {
+        Ok(Wire::Gossip(Broadcast::Gossip { content, .. })) => content.to_vec(),
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the ids of the broadcasts that `message` carries or advertises.

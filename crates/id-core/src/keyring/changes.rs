@@ -13,7 +13,7 @@ use id_proto::{
 use super::{ActiveNetworks, MAX_MEMBERS, PersistedSecrets, Refusal, Secrets};
 use crate::{
     roster::{Currency, JoinRefusal, Roster, RosterRefusal},
-    timings::HANDOVER,
+    timings::SECRET_CHANGE,
 };
 
 /// A year in milliseconds, the unit of keyring versions.
@@ -118,7 +118,7 @@ impl Secrets {
     }
 
     /// Replaces all secrets by `fresh` in one step. As after a revocation, they count as
-    /// compromised, so their topics serve only members from now on.
+    /// compromised, so they serve only members from now on.
     pub(crate) fn rekey(
         &mut self,
         keys: &SigningKeys,
@@ -255,7 +255,7 @@ impl Secrets {
             self.roster.is_some() || self.keyring.iter().any(|it| it.operator == key.public())
         };
         let key = self.signing_key(keys).ok().filter(is_responsible);
-        let finish_at = self.finish_at.take().unwrap_or(now + HANDOVER.finish_after);
+        let finish_at = self.finish_at.take().unwrap_or(now + SECRET_CHANGE.finish_after);
         let Some((key, mut keyring)) = key.zip(self.needs_signature()) else {
             return self.summary() != before;
         };

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use id_proto::{
     MembershipProof, Network, NetworkTag, SecretState, SignedKeyring, SyncRequest,
     iroh_base::PublicKey,
+    limits::MAX_SECRETS,
     roster::{BucketDigests, SignedRecord, Summary, SyncResponse},
 };
 
@@ -12,6 +13,7 @@ use super::{MAX_MEMBERS, Refusal, Secrets};
 use crate::{
     AccessList,
     roster::{ReservedNames, Roster},
+    rotation::Lineage,
 };
 
 /// The sender of a request for records or secrets.
@@ -43,10 +45,9 @@ pub struct Restrictions {
     /// The keys that no network serves.
     pub(crate) denied: BTreeSet<PublicKey>,
     /// The networks whose secret a revoked node may hold. That node could connect under a new id,
-    /// so these networks serve only `members`.
+    /// so these networks serve only members.
     pub(crate) confined: BTreeSet<NetworkTag>,
-    /// Empty unless a network is confined.
-    pub(crate) members: BTreeSet<PublicKey>,
+    pub(crate) lineage: Lineage,
     /// The nodes whose membership an operator has taken away. Empty unless a network is confined.
     pub(crate) former: BTreeSet<PublicKey>,
     pub(crate) names: ReservedNames,
@@ -66,7 +67,7 @@ impl Restrictions {
         let mut list = configured.clone();
         list.deny.extend(&self.denied);
         if self.confined.contains(&network) {
-            let members = &self.members;
+            let members = &*self.lineage.members;
             list.allow = Some(list.allow.map_or_else(|| members.clone(), |it| &it & members));
         }
         list
@@ -88,11 +89,7 @@ impl Secrets {
         };
         let all = wanted.all().map(Network::tag).chain(joined.iter().copied());
         let confined: BTreeSet<_> = all.filter(is_exposed).collect();
-        let members = match (&self.roster, &self.keyring) {
-            _ if confined.is_empty() || self.is_behind => BTreeSet::new(),
-            (Some(roster), _) => roster.members(now).map(|(node, _)| *node).collect(),
-            (None, keyring) => keyring.iter().flat_map(|it| &it.members).copied().collect(),
-        };
+        let lineage = self.lineage(!confined.is_empty(), now);
         let roster = self.roster.as_ref();
         // A revoked node denies all members, because they would refuse its dials anyway. It also
         // denies its own id, which tells the membership that it is revoked.
@@ -104,9 +101,26 @@ impl Secrets {
             former: former.into_iter().flatten().copied().collect(),
             denied,
             confined,
-            members,
+            lineage,
             names: roster.map(Roster::reserved_names).unwrap_or_default(),
             own_name: roster.and_then(|it| it.member(&self.me, now)?.name.clone()),
+        }
+    }
+
+    fn lineage(&self, is_confined: bool, now: u64) -> Lineage {
+        let keyring = || self.networks.iter().map(|(network, _)| network.tag());
+        let tags: BTreeSet<_> = self.history.0.iter().map(|it| it.0).chain(keyring()).collect();
+        let members = match (&self.roster, &self.keyring) {
+            _ if tags.len() <= 1 && !is_confined || self.is_behind => BTreeSet::new(),
+            (Some(roster), _) => roster.members(now).map(|(node, _)| *node).collect(),
+            (None, keyring) => keyring.iter().flat_map(|it| &it.members).copied().collect(),
+        };
+        let lacks_roster = self.roster.is_none() && (self.has_lost_roster() || self.lacks_roster);
+        Lineage {
+            members: members.into(),
+            tags,
+            lasting: keyring().skip(usize::from(self.networks.len() >= MAX_SECRETS)).collect(),
+            is_known: self.keyring.is_some() && !lacks_roster,
         }
     }
 

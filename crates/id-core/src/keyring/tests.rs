@@ -505,10 +505,10 @@ fn revoked_node_stops_dialling_until_its_revocation_becomes_void() {
 }
 
 #[test]
-fn secret_is_announced_as_unsaved_until_a_write_covers_it() {
+fn secret_is_unsaved_until_a_write_covers_it() {
     let mut node = node(1, "old");
     let is_saved =
-        |node: &Secrets, secret| !node.to_follow().unsaved.contains(&network(secret).tag());
+        |node: &Secrets, secret| !node.unsaved_secrets().contains(&network(secret).tag());
     replace(&mut node, "second");
     assert!(is_saved(&node, "old") && !is_saved(&node, "second"));
     node.begin_save();

@@ -1,8 +1,7 @@
 //! Signs this node's announcements, suspicions and leave.
 //!
 //! `schedule` decides when the next announcement is due, `seq` numbers it, and `jitter` keeps nodes
-//! out of step. `watchers` chooses the neighbours that it names, and `signer` builds it. Each
-//! [topic](super::topics) gets its own signature, over the same sequence number.
+//! out of step. `watchers` chooses the neighbours that it names, and `signer` builds it.
 
 pub(super) mod jitter;
 pub(super) mod schedule;
@@ -10,10 +9,10 @@ pub(super) mod seq;
 mod signer;
 mod watchers;
 
-use std::{num::NonZeroU64, ops::Range, time::Duration};
+use std::{num::NonZeroU64, time::Duration};
 
 use id_proto::{
-    GossipMessage, Keyring, Leave, NetworkTag, PeerAnnouncement, Retraction, SignedAnnouncement,
+    GossipMessage, Leave, NetworkTag, PeerAnnouncement, Retraction, SignedAnnouncement,
     SignedLeave, SignedRetraction, SignedSuspicion, Statement, Suspicion, Tags, Watchers,
     iroh_base::{PublicKey, SecretKey, TransportAddr},
     limits,
@@ -22,14 +21,14 @@ use id_proto::{
 use self::{
     schedule::AnnounceSchedule,
     seq::Seq,
-    signer::{Signer, TopicFields, clamp_interval},
+    signer::{Signer, clamp_interval},
 };
 use super::{
-    MembershipConfig, Now, Outbox, Table, Topic,
+    MembershipConfig, Now, Outbox, Table,
     statement::Recall,
     table::duplicate::{Duplicates, Response, SKIPPED},
 };
-use crate::{failure_detector::FailureTimeout, timings::SURGE};
+use crate::{SecretRules, failure_detector::FailureTimeout, timings::SURGE};
 
 /// The bounds of the interval factor k: periodic announcements use at most 1/k of the target rate
 /// at which a node receives announcements, which leaves the rest for changes. Origin: in a small
@@ -65,18 +64,21 @@ pub(super) enum Audience {
     Responsive,
 }
 
-/// The topics in which to send a statement about a peer, each with the sequence number of that
-/// peer's announcement in the topic.
-type Subjects = [(NetworkTag, u64)];
-
 /// The source of all statements that this node signs.
 #[derive(Debug)]
 pub(super) struct Announcer {
     signer: Signer,
     min_interval: Duration,
     max_received_per_sec: NonZeroU64,
-    /// The announcements in each topic, in the order of the membership's topics.
-    per_topic: Vec<TopicState>,
+    /// The current announcement under each served secret, the one in use first. They have the same
+    /// sequence number. A caller gets the one with the tag of its own secret.
+    own: Vec<SignedAnnouncement>,
+    /// The tag of the statements that this node broadcasts.
+    tag: NetworkTag,
+    /// The announcement that peers hold. `own` is newer while a change waits for the rate limit.
+    last_broadcast: SignedAnnouncement,
+    /// The watchers in `last_broadcast`, cached because each poll of the links reads them.
+    named: Option<Watchers>,
     /// The number of peers in the last run, while a large network restarts. The interval is
     /// computed for at least this many, or all nodes would announce at the short interval of an
     /// empty network.
@@ -90,33 +92,6 @@ pub(super) struct Announcer {
     /// other neighbours, which it can name as watchers.
     forwarder: Option<PublicKey>,
     is_leaving: bool,
-}
-
-/// This node's announcements in one topic.
-#[derive(Debug)]
-struct TopicState {
-    fields: TopicFields,
-    /// The current announcement.
-    own: SignedAnnouncement,
-    /// The announcement that peers hold. `own` is newer while a change waits for the rate limit.
-    last_broadcast: SignedAnnouncement,
-    /// The watchers in `last_broadcast`, cached because each poll of the links reads them.
-    named: Option<Watchers>,
-    /// When to broadcast an announcement in this topic only, after the node's first links there.
-    enter_at: Option<Duration>,
-}
-
-impl TopicState {
-    fn new(fields: TopicFields, own: SignedAnnouncement) -> Self {
-        Self { fields, last_broadcast: own.clone(), named: own.watchers(), own, enter_at: None }
-    }
-
-    fn broadcast(&mut self, is_urgent: bool, out: &mut Outbox) {
-        (self.last_broadcast, self.named) = (self.own.clone(), self.own.watchers());
-        self.enter_at = None;
-        out.stats.announced += 1;
-        out.broadcast(self.fields.tag, GossipMessage::announce(&self.own), is_urgent);
-    }
 }
 
 impl Announcer {
@@ -134,13 +109,17 @@ impl Announcer {
             facts,
             tags: Tags::default(),
             timeout: FailureTimeout::default(),
+            keyring: None,
+            watchers: config.gossip.then(Watchers::default),
         };
-        let watchers = config.gossip.then(Watchers::default);
-        let fields = TopicFields { tag: config.network_tag, keyring: None, watchers };
         let mut seq = Seq::new(seq_floor);
-        let own = signer.sign(fields, config.announce_interval, seq.next(now, out), now);
+        let own =
+            signer.sign(config.network_tag, config.announce_interval, seq.next(now, out), now);
         Self {
-            per_topic: vec![TopicState::new(fields, own)],
+            tag: config.network_tag,
+            named: own.watchers(),
+            last_broadcast: own.clone(),
+            own: vec![own],
             n_expected: 0,
             signer,
             min_interval: config.announce_interval,
@@ -154,61 +133,46 @@ impl Announcer {
         }
     }
 
-    /// Returns the state for a topic, or that for the secret in use if the node has left the topic.
-    fn in_topic(&self, tag: NetworkTag) -> &TopicState {
-        self.per_topic.iter().find(|it| it.fields.tag == tag).unwrap_or(&self.per_topic[0])
-    }
-
-    fn in_topic_mut(&mut self, tag: NetworkTag) -> Option<&mut TopicState> {
-        self.per_topic.iter_mut().find(|it| it.fields.tag == tag)
-    }
-
     /// Returns the current announcement under the secret in use.
     pub(super) fn own(&self) -> &SignedAnnouncement {
-        &self.per_topic[0].own
+        &self.own[0]
     }
 
-    pub(super) fn own_in(&self, tag: NetworkTag) -> &SignedAnnouncement {
-        &self.in_topic(tag).own
+    /// Returns the current announcement under each of the other served secrets.
+    pub(super) fn own_under_others(&self) -> &[SignedAnnouncement] {
+        &self.own[1..]
     }
 
-    /// Returns the announcement that the peers in a topic hold.
-    pub(super) fn broadcast_in(&self, tag: NetworkTag) -> &SignedAnnouncement {
-        &self.in_topic(tag).last_broadcast
+    /// Returns the current announcement under a served secret, or else under the one in use.
+    pub(super) fn own_under(&self, tag: NetworkTag) -> &SignedAnnouncement {
+        self.own.iter().find(|it| it.network_tag == tag).unwrap_or(self.own())
     }
 
-    /// Signs the first announcement for a new topic. It reports the keyring as unsaved until
-    /// [`Self::set_keyring`] sets a version.
-    pub(super) fn enter_topic(
+    /// Returns the announcement that the peers hold.
+    pub(super) fn broadcast(&self) -> &SignedAnnouncement {
+        &self.last_broadcast
+    }
+
+    /// Sets the served secrets, and the tag of further broadcasts. The sequence number stays, so
+    /// that the peers' digests do.
+    pub(super) fn set_secrets(
         &mut self,
+        rules: &SecretRules,
         tag: NetworkTag,
         table: &Table,
         now: Now,
-        out: &mut Outbox,
     ) {
-        let fields =
-            TopicFields { tag, keyring: Some(Keyring::UNSAVED), ..self.per_topic[0].fields };
-        let own = self.signer.sign(fields, self.interval(table), self.seq.next(now, out), now);
-        self.per_topic.push(TopicState::new(fields, own));
+        let sign = |tag| self.signer.sign(tag, self.interval(table), self.own().seq, now);
+        let own = rules.secrets().iter().map(|secret| {
+            let held = self.own.iter().find(|it| it.network_tag == secret.tag);
+            held.cloned().unwrap_or_else(|| sign(secret.tag))
+        });
+        (self.own, self.tag) = (own.collect(), tag);
     }
 
-    /// Sorts the per-topic states into the order of `topics`, and drops those of other topics.
-    pub(super) fn order_by(&mut self, topics: &[Topic]) {
-        let rank = |state: &TopicState| topics.iter().position(|it| it.tag == state.fields.tag);
-        self.per_topic.retain(|it| rank(it).is_some());
-        self.per_topic.sort_by_key(rank);
-    }
-
-    /// Schedules an announcement in one topic for `at`, unless one is due earlier.
-    pub(super) fn announce_in(&mut self, tag: NetworkTag, at: Duration) {
-        if let Some(state) = self.in_topic_mut(tag) {
-            state.enter_at = Some(state.enter_at.map_or(at, |due| due.min(at)));
-        }
-    }
-
-    /// Returns whether an announcement in this topic only is scheduled.
-    pub(super) fn is_entering(&self, tag: NetworkTag) -> bool {
-        self.in_topic(tag).enter_at.is_some()
+    /// Schedules an announcement of a private network after `delay`, unless one is due earlier.
+    pub(super) fn announce_in(&mut self, delay: Duration, now: Now) {
+        self.schedule.expedite_after(delay, now);
     }
 
     pub(super) fn forwarder(&self) -> Option<PublicKey> {
@@ -229,9 +193,9 @@ impl Announcer {
 
     /// Returns whether this node must respond to a recall of its announcement `seq`. It need not if
     /// it has just broadcast a newer announcement, which may have crossed the recall in transit.
-    pub(super) fn needs_recall_response(&self, tag: NetworkTag, seq: u64, now: Duration) -> bool {
+    pub(super) fn needs_recall_response(&self, seq: u64, now: Duration) -> bool {
         let is_recent = |at| now < at + self.signer.timeout.step();
-        seq >= self.broadcast_in(tag).seq || !self.schedule.last_sent().is_some_and(is_recent)
+        seq >= self.last_broadcast.seq || !self.schedule.last_sent().is_some_and(is_recent)
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -263,7 +227,7 @@ impl Announcer {
     /// announces itself again once new [watchers](super::liveness::challenges) connect it to a
     /// larger network.
     pub(super) fn on_first_neighbour(&mut self, peer: &PublicKey, now: Now) {
-        self.set_all_watchers([peer.into()].into_iter().collect());
+        self.set_watchers([peer.into()].into_iter().collect());
         self.schedule.want(now.mono);
     }
 
@@ -286,10 +250,7 @@ impl Announcer {
 
     /// Returns when [`Self::poll`] next has work to do.
     pub(super) fn next_due(&self) -> Duration {
-        self.per_topic
-            .iter()
-            .filter_map(|it| it.enter_at)
-            .fold(self.schedule.next_due(), Duration::min)
+        self.schedule.next_due()
     }
 
     /// Broadcasts an announcement if one is due. A change that must wait for the rate limit of
@@ -305,32 +266,32 @@ impl Announcer {
             let was_sent = audience != Audience::Nobody && !self.has_withheld;
             self.schedule.announced(self.interval(table), seed, was_sent, now);
             if !self.has_withheld {
-                self.per_topic.iter_mut().for_each(|it| it.broadcast(is_refutation, out));
+                self.last_broadcast = self.own_for_broadcast(table, now);
+                self.named = self.last_broadcast.watchers();
+                out.stats.announced += 1;
+                out.broadcast(GossipMessage::announce(&self.last_broadcast), is_refutation);
             }
         } else if self.schedule.is_renewal_due(now) {
             self.renew(table, now, out);
         }
-        for at in 0..self.per_topic.len() {
-            let is_due = self.per_topic[at].enter_at.take_if(|due| now.mono >= *due).is_some();
-            if is_due && !self.duplicates.yields_to_duplicate(now.mono) {
-                self.sign(at..at + 1, table, now, out);
-                self.per_topic[at].broadcast(false, out);
-            }
-        }
     }
 
-    /// Signs a new announcement for each topic, without broadcasting it.
+    /// Returns the current announcement under the tag of this node's broadcasts.
+    fn own_for_broadcast(&self, table: &Table, now: Now) -> SignedAnnouncement {
+        let held = self.own.iter().find(|it| it.network_tag == self.tag).cloned();
+        held.unwrap_or_else(|| {
+            self.signer.sign(self.tag, self.interval(table), self.own().seq, now)
+        })
+    }
+
+    /// Signs a new announcement, without broadcasting it.
     fn renew(&mut self, table: &Table, now: Now, out: &mut Outbox) {
-        self.sign(0..self.per_topic.len(), table, now, out);
-        self.schedule.renewed();
-    }
-
-    fn sign(&mut self, indices: Range<usize>, table: &Table, now: Now, out: &mut Outbox) {
         let (seq, interval) = (self.seq.next(now, out), self.interval(table));
-        for state in &mut self.per_topic[indices] {
-            state.own = self.signer.sign(state.fields, interval, seq, now);
+        for own in &mut self.own {
+            *own = self.signer.sign(own.network_tag, interval, seq, now);
         }
         out.changed = true;
+        self.schedule.renewed();
     }
 
     /// Returns the announcement interval. It grows with the table, which bounds the rate at which
@@ -349,83 +310,51 @@ impl Announcer {
         clamp_interval(self.min_interval.max(Duration::from_secs(by_budget)).max(by_timeout))
     }
 
-    /// Broadcasts a suspicion of `peer` in the topics of `subjects`.
-    pub(super) fn suspect(
-        &mut self,
-        peer: PublicKey,
-        subjects: &Subjects,
-        now: Now,
-        out: &mut Outbox,
-    ) {
+    /// Broadcasts a suspicion of the announcement `known_seq` of `peer`.
+    pub(super) fn suspect(&mut self, peer: PublicKey, known_seq: u64, now: Now, out: &mut Outbox) {
         let seq = self.seq.next(now, out);
-        for draft in self.drafts(peer, subjects, seq, now) {
-            let signed = SignedSuspicion::sign(draft, &self.signer.key).expect("in bounds");
-            out.broadcast(signed.network_tag, GossipMessage::suspect(&signed), true);
-        }
+        let signed = SignedSuspicion::sign(self.draft(peer, known_seq, seq, now), &self.signer.key);
+        out.broadcast(GossipMessage::suspect(&signed.expect("in bounds")), true);
         out.suspicions.raised += 1;
     }
 
     /// Broadcasts the retraction of a suspicion.
-    pub(super) fn retract(
-        &mut self,
-        peer: PublicKey,
-        subjects: &Subjects,
-        now: Now,
-        out: &mut Outbox,
-    ) {
+    pub(super) fn retract(&mut self, peer: PublicKey, known_seq: u64, now: Now, out: &mut Outbox) {
         let seq = self.seq.next(now, out);
-        self.drafts(peer, subjects, seq, now).for_each(|it| self.send_retraction(it, out));
+        self.send_retraction(self.draft(peer, known_seq, seq, now), out);
     }
 
     /// Broadcasts a retraction that cancels no suspicion, but makes the peer announce itself.
-    pub(super) fn recall(&self, peer: PublicKey, subjects: &Subjects, now: Now, out: &mut Outbox) {
-        self.drafts(peer, subjects, Recall::WIRE_SEQ, now)
-            .for_each(|it| self.send_retraction(it, out));
+    pub(super) fn recall(&self, peer: PublicKey, known_seq: u64, now: Now, out: &mut Outbox) {
+        self.send_retraction(self.draft(peer, known_seq, Recall::WIRE_SEQ, now), out);
     }
 
     fn send_retraction(&self, draft: Suspicion, out: &mut Outbox) {
-        let tag = draft.network_tag;
         let signed = SignedRetraction::sign(Retraction(draft), &self.signer.key);
-        out.broadcast(tag, GossipMessage::retract(&signed.expect("in bounds")), true);
+        out.broadcast(GossipMessage::retract(&signed.expect("in bounds")), true);
     }
 
-    fn drafts(
-        &self,
-        suspect: PublicKey,
-        subjects: &Subjects,
-        seq: u64,
-        now: Now,
-    ) -> impl Iterator<Item = Suspicion> {
+    fn draft(&self, suspect: PublicKey, suspect_seq: u64, seq: u64, now: Now) -> Suspicion {
         let (node_id, timestamp_secs) = (self.own().node_id, now.unix.as_secs());
-        subjects.iter().map(move |&(network_tag, suspect_seq)| Suspicion {
-            node_id,
-            timestamp_secs,
-            suspect,
-            suspect_seq,
-            seq,
-            network_tag,
-        })
+        Suspicion { node_id, timestamp_secs, suspect, suspect_seq, seq, network_tag: self.tag }
     }
 
-    /// Stops announcing, and broadcasts a leave in all topics.
+    /// Stops announcing, and broadcasts a leave.
     pub(super) fn leave(&mut self, now: Now, out: &mut Outbox) {
         self.is_leaving = true;
-        let tags: Vec<_> = self.per_topic.iter().map(|it| it.fields.tag).collect();
-        self.send_leave(&tags, now, out);
+        self.send_leave(now, out);
     }
 
-    pub(super) fn send_leave(&mut self, tags: &[NetworkTag], now: Now, out: &mut Outbox) {
+    pub(super) fn send_leave(&mut self, now: Now, out: &mut Outbox) {
         // The leave would make peers remove the other node with this key, which is still running.
         if self.duplicates.yields_to_duplicate(now.mono) {
             return;
         }
         let (node_id, timestamp_secs) = (self.own().node_id, now.unix.as_secs());
-        let seq = self.seq.next(now, out);
-        for &network_tag in tags {
-            let leave = Leave { node_id, timestamp_secs, seq, network_tag };
-            let signed = SignedLeave::sign(leave, &self.signer.key).expect("always in bounds");
-            out.broadcast(network_tag, GossipMessage::leave(&signed), true);
-        }
+        let leave =
+            Leave { node_id, timestamp_secs, seq: self.seq.next(now, out), network_tag: self.tag };
+        let signed = SignedLeave::sign(leave, &self.signer.key).expect("always in bounds");
+        out.broadcast(GossipMessage::leave(&signed), true);
     }
 
     /// Returns whether `seq` is at most the last sequence number that this node used.
@@ -445,13 +374,7 @@ impl Announcer {
         self.seq.last = self.seq.last.max(theirs.seq);
         out.changed = true;
         let sent_at = self.schedule.last_sent();
-        match self.duplicates.on_announcement(
-            theirs,
-            &self.per_topic[0].own,
-            age,
-            sent_at,
-            now.mono,
-        ) {
+        match self.duplicates.on_announcement(theirs, &self.own[0], age, sent_at, now.mono) {
             Response::Answer => {
                 self.seq.last = self.seq.last.saturating_add(SKIPPED);
                 self.refute(now);
@@ -459,10 +382,9 @@ impl Announcer {
             }
             Response::Yield(until) => {
                 self.schedule.hold(until);
-                let (fields, seq) =
-                    (self.in_topic(theirs.network_tag).fields, theirs.seq.saturating_sub(1));
-                let beacon = self.signer.sign(fields, self.interval(table), seq, now);
-                out.broadcast(fields.tag, GossipMessage::announce(&beacon), false);
+                let seq = theirs.seq.saturating_sub(1);
+                let beacon = self.signer.sign(self.tag, self.interval(table), seq, now);
+                out.broadcast(GossipMessage::announce(&beacon), false);
                 self.duplicates.beacon = Some(beacon);
             }
             Response::Ignore => {}
@@ -533,34 +455,15 @@ impl Announcer {
         }
     }
 
-    /// Returns the newest keyring version that this node announces.
+    /// Returns the keyring version that this node announces.
     pub(super) fn keyring(&self) -> Option<u64> {
-        self.per_topic.iter().filter_map(|it| it.fields.keyring).max()
+        self.signer.keyring
     }
 
-    /// Sets the keyring version to announce in a topic. Peers rate-limit each author, so a change
-    /// triggers a broadcast only if `is_news` is set or the keyring has just been saved.
-    pub(super) fn set_keyring(
-        &mut self,
-        topic: &Topic,
-        version: Option<u64>,
-        is_news: bool,
-        table: &Table,
-        now: Now,
-        out: &mut Outbox,
-    ) {
-        let Some(at) = self.per_topic.iter().position(|it| it.fields.tag == topic.tag) else {
-            return;
-        };
-        let before = std::mem::replace(&mut self.per_topic[at].fields.keyring, version);
-        if before != version && before == Some(Keyring::UNSAVED) {
-            // Sign at once, so that queries show the keyring as saved. Existing neighbours need a
-            // broadcast too, unless one is scheduled.
-            self.sign(at..at + 1, table, now, out);
-            if !self.is_entering(topic.tag) && !topic.neighbours.is_empty() {
-                self.announce_in(topic.tag, now.mono);
-            }
-        } else if before != version && is_news {
+    /// Sets the keyring version of the next announcement. Only the first node with a keyring, for
+    /// which it `is_news`, announces itself for that.
+    pub(super) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
+        if std::mem::replace(&mut self.signer.keyring, version) != version && is_news {
             self.schedule.on_change(now);
         }
     }

@@ -36,10 +36,7 @@ impl Membership {
     /// Begins or ends the standby, during which the node has no neighbours.
     pub(crate) fn set_standby(&mut self, is_on_standby: bool, now: Now) {
         (self.is_on_standby, self.out.changed) = (is_on_standby, true);
-        let links = self.topics.iter().flat_map(|it| it.neighbours.iter().map(|to| (it.tag, *to)));
-        for (tag, peer) in links.collect::<Vec<_>>() {
-            self.on_neighbour_down(tag, peer, now);
-        }
+        self.neighbours().clone().into_iter().for_each(|peer| self.on_neighbour_down(peer, now));
         self.run_due(now);
     }
 
@@ -48,6 +45,7 @@ impl Membership {
         let is_other_listed = match result {
             BeaconResult::Listed(listed, age) => {
                 let (tag, addrs) = (listed.claimed().network_tag, listed.claimed().addrs.clone());
+                let tag = self.rules.get(tag).map_or(self.tag(), |it| it.tag);
                 self.admit_announcement(tag, *listed, Provenance::Synced(by), age, now);
                 self.announcer.duplicates.is_at(&addrs)
             }
@@ -68,12 +66,12 @@ impl Membership {
         // A beacon is older than the listed announcement, so it changes no table.
         let is_beacon = claimed.node_id == by
             && self.check_origin(tag, claimed, now).is_ok()
-            && self.entry_in(tag, &by).is_some_and(|it| it.announcement.seq > claimed.seq);
+            && self.entry(&by).is_some_and(|it| it.announcement.seq > claimed.seq);
         if is_beacon
             && self.beacons.take(BEACON_RATE, now.mono)
             && let Ok(beacon) = beacon.verify()
         {
-            self.out.broadcast(tag, GossipMessage::announce(&beacon), false);
+            self.out.broadcast(GossipMessage::announce(&beacon), false);
         }
     }
 }

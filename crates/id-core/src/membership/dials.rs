@@ -43,6 +43,8 @@ pub enum DialReason {
     Challenged,
     /// The peer has not announced itself for four intervals, and is removed unless it responds.
     Stale,
+    /// A neighbour has cut this node off for its secret. The peer is removed if it refuses the node.
+    Outdated,
     /// Only its introducer vouches for the peer.
     Unverified,
     /// The peer was lost and may have returned.
@@ -107,7 +109,7 @@ impl Membership {
         // the challenge would fail. Challenges have their own rate limit.
         let is_real = self.is_certain(entry)
             || self.access.vouches_for(&peer)
-            || reason == DialReason::Challenged && self.is_private();
+            || matches!(reason, DialReason::Challenged | DialReason::Outdated) && self.is_private();
         let payer = (!is_real || reason == DialReason::Unverified).then_some(entry.introducer);
         if !self.dials.queue.places().contains_key(&key) {
             self.dials.queue.insert(key, Limit::Probe(reason, payer), due);
@@ -208,7 +210,8 @@ impl Membership {
         Some(self.search_addr(self.dialable(&self.peers.entry_to_redial(&peer)?.announcement)))
     }
 
-    /// Returns the entry to dial, if the reason still holds. An isolated node probes no peer.
+    /// Returns the entry to dial, if the reason still holds. An isolated node probes no peer, unless
+    /// it was cut off for its secret.
     fn dial_target(
         &self,
         (reason, peer): (DialReason, PublicKey),
@@ -217,7 +220,8 @@ impl Membership {
         let entry = self.entry(&peer).filter(|_| !self.is_isolated());
         match reason {
             DialReason::Challenged => entry.filter(|_| self.liveness.awaits(&peer)),
-            DialReason::Stale => entry.filter(|it| self.is_stale(it, now)),
+            DialReason::Stale => entry.filter(|it| it.is_stale(now)),
+            DialReason::Outdated => self.entry(&peer).filter(|_| self.outdated.is_pending(now)),
             // Without a dialable address, the dial would need an address lookup, which is too
             // costly for a peer that may be invented.
             DialReason::Unverified => {

@@ -7,14 +7,13 @@ use std::{
 };
 
 use id_proto::{
-    GossipMessage, IdPrefix, NetworkTag, PeerAnnouncement, SignedAnnouncement, Source, Statement,
+    GossipMessage, IdPrefix, PeerAnnouncement, SignedAnnouncement, Source, Statement,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
 use super::{Entry, Membership, Moment, Now, RetryPriority, neighbours::FEW_NEIGHBOURS};
 use crate::{
     AccessList, at_relays,
-    interface::{Output, TopicOutput},
     reconcile::Reconciler,
     scale::{LARGE, MeshPolicy},
 };
@@ -30,11 +29,6 @@ impl Membership {
 
     pub(crate) fn access(&self) -> &Arc<AccessList> {
         &self.access
-    }
-
-    /// Queues an action in a topic, after the outputs so far.
-    pub(crate) fn send(&mut self, tag: NetworkTag, output: TopicOutput) {
-        self.out.push(Output::In(tag, output));
     }
 
     /// Returns the number of peers in the table.
@@ -101,29 +95,23 @@ impl Membership {
         self.table.len() > LARGE || self.announcer.forwarder().is_some() || self.restart.is_some()
     }
 
-    /// Returns the policy for the mesh of each topic.
-    pub(crate) fn mesh_policies(&self, now: Duration) -> Vec<(NetworkTag, MeshPolicy)> {
+    /// Returns the policy for the mesh.
+    pub(crate) fn mesh_policy(&self, now: Duration) -> MeshPolicy {
         let is_large = self.is_large();
-        let policy = |topic: &super::Topic| {
-            let is_named = |peer: &PublicKey| {
-                self.announcer.named(topic.tag).is_some_and(|it| it.contains(peer))
-                    || self.entry_in(topic.tag, peer).is_some_and(|it| it.names(&self.me))
-            };
-            let is_filling = topic.filling_until.is_some();
-            MeshPolicy {
-                is_large,
-                is_in_handover: self.restart.is_some() || is_filling || topic.is_removed,
-                batch_time: self.syncs.surge.batch_time(self.table.len(), now),
-                is_filling: is_filling && is_large,
-                pinned: topic
-                    .neighbours
-                    .iter()
-                    .copied()
-                    .filter(|it| is_large && is_named(it))
-                    .collect(),
-            }
+        let is_named = |peer: &PublicKey| {
+            self.announcer.has_named(peer) || self.entry(peer).is_some_and(|it| it.names(&self.me))
         };
-        self.topics.iter().map(|it| (it.tag, policy(it))).collect()
+        MeshPolicy {
+            is_large,
+            is_resuming: self.is_resuming(),
+            batch_time: self.syncs.surge.batch_time(self.table.len(), now),
+            pinned: self
+                .neighbours()
+                .iter()
+                .copied()
+                .filter(|it| is_large && is_named(it))
+                .collect(),
+        }
     }
 
     /// Returns whether the node postpones optional dials, because it lacks processor time.
@@ -187,13 +175,10 @@ impl Membership {
         self.syncs.is_wanted(by)
     }
 
-    /// Returns the topic and the state with which to perform an [`Output::SyncFrom`].
-    pub fn reconciler(&self, salt: [u8; 16]) -> (NetworkTag, Reconciler) {
-        let tag = self.syncs.topic().unwrap_or(self.tag());
-        let copies = self.topic(tag).into_iter().flat_map(|it| it.copies.values());
-        let held = self.table.iter().filter(|it| it.tag() == tag).chain(copies);
-        let all = held.map(|entry| &entry.announcement).chain([self.announcer.own_in(tag)]);
-        (tag, Reconciler::new(all.map(|it| (it.node_id, it.seq)), salt))
+    /// Returns the state with which to perform an [`Output::SyncFrom`](super::Output::SyncFrom).
+    pub fn reconciler(&self, salt: [u8; 16]) -> Reconciler {
+        let all = self.table.iter().map(|entry| &entry.announcement).chain([self.announcer.own()]);
+        Reconciler::new(all.map(|it| (it.node_id, it.seq)), salt)
     }
 
     /// Returns the announced addresses that the address policy allows to dial.
@@ -220,7 +205,7 @@ impl Membership {
     pub(crate) fn on_other_partition(&mut self, peer: PublicKey, now: Now) {
         self.syncs.want_from(peer, now.mono);
         if let Some(entry) = self.table.get(&peer) {
-            self.out.broadcast(entry.tag(), GossipMessage::announce(&entry.announcement), false);
+            self.out.broadcast(GossipMessage::announce(&entry.announcement), false);
         }
     }
 

@@ -317,7 +317,7 @@ impl World {
 
     fn check_output(&mut self, output: &Output) {
         match output {
-            Output::In(_, TopicOutput::Broadcast(message)) => self.check_broadcast(message),
+            Output::Topic(TopicOutput::Broadcast(message)) => self.check_broadcast(message),
             Output::Probe(addr) | Output::RequestKeyring(addr) => self.check_dial(addr),
             Output::SyncFrom(peer) | Output::Connect(peer) | Output::Disconnect(peer) => {
                 assert_ne!(*peer, self.me)

@@ -77,8 +77,6 @@ pub(super) enum Decision {
     Suspect(PublicKey, Duration),
     /// The peer is no longer in doubt.
     Acquit(PublicKey),
-    /// The peer's last accuser has retracted, which shows that it is alive now.
-    Refute(PublicKey),
     /// Remove a suspect from the table.
     Remove(PublicKey),
     /// Many peers have failed at once, so tables may differ.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use id_proto::{NetworkTag, PeerEvent};
+use id_proto::PeerEvent;
 
 use super::{
     Refusal, Removal, RemovalReason, liveness::suspicions::SuspicionCounts,
@@ -42,11 +42,11 @@ impl Outbox {
 
     /// Queues a broadcast. An urgent one is pushed to all neighbours at once, including Plumtree's
     /// lazy peers.
-    pub(super) fn broadcast(&mut self, tag: NetworkTag, message: Vec<u8>, is_urgent: bool) {
+    pub(super) fn broadcast(&mut self, message: Vec<u8>, is_urgent: bool) {
         if is_urgent && !self.outputs.iter().any(|it| matches!(it, Output::GraftAll)) {
             self.outputs.push(Output::GraftAll);
         }
-        self.outputs.push(Output::In(tag, TopicOutput::Broadcast(message)));
+        self.outputs.push(Output::Topic(TopicOutput::Broadcast(message)));
     }
 
     /// Queues the events about a peer, unless it is held back until its tags arrive.

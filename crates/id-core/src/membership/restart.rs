@@ -16,7 +16,7 @@ use id_proto::iroh_base::PublicKey;
 use super::{Membership, Now, announce::jitter, neighbours::FEW_NEIGHBOURS};
 use crate::{
     scale::LARGE,
-    timings::{HANDOVER, SURGE},
+    timings::{RESTART, SURGE},
 };
 
 /// The state of a node whose whole network may have restarted.
@@ -32,7 +32,7 @@ impl Membership {
     pub(super) fn resume_run(&mut self, n_peers: usize, now: Now) {
         let reads_digests = self.config.gossip && self.config.verify_gap.is_some();
         if n_peers > LARGE && self.is_private() && reads_digests {
-            let until = now.mono + HANDOVER.fill;
+            let until = now.mono + RESTART.fill;
             self.restart = Some(Restart { n_peers, until });
             // All nodes would verify their first peer at the same time.
             self.verifier.postpone(until, jitter::of_node(&self.me));
@@ -77,14 +77,14 @@ impl Membership {
         let Some(restart) = &mut self.restart else { return };
         restart.until = restart.until.max(now + SURGE.join);
         let other = self.neighbours.heard().next();
-        self.announcer.set_all_watchers([*peer].iter().chain(&other).map(Into::into).collect());
+        self.announcer.set_watchers([*peer].iter().chain(&other).map(Into::into).collect());
 
         match self.neighbours.n_heard() + 1 {
             1 => {
                 self.announcer.defer_first(now + SURGE.join);
                 self.syncs.surge.expect(restart.n_peers, now + SURGE.join);
             }
-            FEW_NEIGHBOURS => self.announcer.stop_waiting(now + HANDOVER.announce_delay),
+            FEW_NEIGHBOURS => self.announcer.stop_waiting(now + RESTART.announce_delay),
             _ => {}
         }
     }
@@ -92,7 +92,7 @@ impl Membership {
     /// Records a new peer in the table.
     pub(super) fn on_restart_progress(&mut self, now: Duration) {
         if let Some(restart) = self.restart.as_mut().filter(|it| self.table.len() <= it.n_peers) {
-            restart.until = now + HANDOVER.fill;
+            restart.until = now + RESTART.fill;
         }
     }
 

@@ -19,13 +19,13 @@ use std::{
     time::Duration,
 };
 
-use id_proto::{NetworkTag, iroh_base::PublicKey};
+use id_proto::iroh_base::PublicKey;
 
 use self::{
     digests::Digests,
     fetch::{MAX_WASTED, Sync},
 };
-use super::{Neighbours, SyncEnd, Table, Topic};
+use super::{Neighbours, SyncEnd, Table};
 use crate::{Bucket, Rate, make_room, scale::Surge};
 
 /// The longest interval between timed syncs. Origin: syncing equal tables at this interval costs
@@ -49,8 +49,6 @@ const ORDINARY_JOIN_RATE: Rate = Rate { burst: 32, gap: Duration::from_millis(33
 pub(super) struct Sources<'a> {
     pub(super) neighbours: &'a Neighbours,
     pub(super) table: &'a Table,
-    pub(super) topics: &'a [Topic],
-    pub(super) is_large: bool,
 }
 
 /// The next sync.
@@ -69,7 +67,7 @@ pub(super) struct Syncs {
     /// The timer's deadline and its current interval.
     timer: Option<(Duration, Duration)>,
     arrivals: Bucket,
-    digests: BTreeMap<NetworkTag, Digests>,
+    digests: Digests,
     /// The time after this node's last pause or isolation in which it may list long-dead peers.
     recovery: Range<Duration>,
     pub(super) surge: Surge,
@@ -100,11 +98,6 @@ impl Syncs {
         self.is_wanted = true;
     }
 
-    /// Returns the topic of the current or last sync.
-    pub(super) fn topic(&self) -> Option<NetworkTag> {
-        self.last.as_ref().map(|sync| sync.topic)
-    }
-
     /// Requests a sync from a peer, once it is a neighbour.
     pub(super) fn want_from(&mut self, stranger: PublicKey, now: Duration) {
         make_room(&mut self.strangers, SMALL_TABLE, &stranger, |since| *since);
@@ -115,7 +108,7 @@ impl Syncs {
     /// Resets the timer, because tables may differ.
     pub(super) fn reset_timer(&mut self, now: Duration) {
         self.timer = self.period.map(|_| (now + PERIOD / 150, PERIOD / 150));
-        self.digests.values_mut().for_each(|it| it.reset(now + PERIOD / 150));
+        self.digests.reset(now + PERIOD / 150);
     }
 
     /// Records a new peer from gossip, and resets the timer if peers arrive unusually fast. The
@@ -155,6 +148,7 @@ impl Syncs {
     /// Abandons the sync from a neighbour that went, since it may never respond.
     pub(super) fn neighbour_down(&mut self, peer: &PublicKey) {
         self.strangers.remove(peer);
+        self.digests.forget(peer);
         if let Some(sync) = self.in_flight(peer) {
             sync.end = Some(SyncEnd::Failed);
             self.is_wanted = true;
@@ -181,16 +175,14 @@ impl Syncs {
     ) -> BTreeSet<PublicKey> {
         let Some(sync) = self.in_flight(&peer) else { return BTreeSet::new() };
         sync.end = Some(end);
-        let topic = sync.topic;
+
         let is_whole = end == SyncEnd::Complete && sync.is_wanted();
         let (n_added, n_known, unlisted) =
             (sync.n_added, sync.n_known, std::mem::take(&mut sync.unlisted));
         // The sync has added more peers than a flood could add between two syncs, so a large table
         // is spreading through the network.
         let is_productive = n_added >= 2 * SMALL_TABLE && sync.n_over_budget < n_added;
-        if let Some(digests) = self.digests.get_mut(&topic) {
-            digests.on_sync_ended(&peer, n_added > 0, is_productive);
-        }
+        self.digests.on_sync_ended(&peer, n_added > 0, is_productive);
         self.is_wanted |= end != SyncEnd::Complete;
         match end {
             SyncEnd::Complete => self.n_failures = 0,
@@ -210,12 +202,12 @@ impl Syncs {
 
     /// Returns the next sync's time and source. Optional ones wait until `optional_at`.
     pub(super) fn next(&self, sources: Sources<'_>, optional_at: Duration) -> Option<NextSync> {
-        let Sources { neighbours, table, .. } = sources;
+        let Sources { neighbours, table } = sources;
         let is_source =
             |peer: &PublicKey| neighbours.is_heard(peer) && !self.no_sources.contains_key(peer);
         let stranger = self.strangers.keys().copied().find(is_source);
         let (due, source) = stranger.map(|peer| (Duration::ZERO, peer)).or_else(|| {
-            let differing = self.differing(sources).map(|(due, peer, _)| (due, peer));
+            let differing = self.digests.differing(self.surge.until());
             let differing = differing.filter(|(_, peer)| is_source(peer));
             let (due, source) = differing.chain(self.next_in_turn(neighbours, table)).min()?;
             Some((due.max(optional_at), source))
@@ -227,16 +219,6 @@ impl Syncs {
             Some(_) => last.started_at + self.gap * (1 << self.n_failures.min(5)),
         });
         Some(NextSync { due: due.max(free_at.unwrap_or_default()), source })
-    }
-
-    /// Returns the topic in which a sync from `source` is due because of its digest, if there is one.
-    pub(super) fn differing_topic(
-        &self,
-        source: &PublicKey,
-        sources: Sources<'_>,
-        now: Duration,
-    ) -> Option<NetworkTag> {
-        self.differing(sources).find(|(due, peer, _)| peer == source && now >= *due).map(|it| it.2)
     }
 
     /// Returns the time and source of the next requested or timed sync. Neighbours take turns, so a
@@ -252,8 +234,7 @@ impl Syncs {
         let is_source = |peer: &PublicKey| !self.no_sources.contains_key(peer);
         let can_wait = |peer: &PublicKey| {
             interval < PERIOD
-                && (self.is_recovering(peer).is_some()
-                    || self.digests.values().any(|it| it.is_expected(peer)))
+                && (self.is_recovering(peer).is_some() || self.digests.is_expected(peer))
         };
         let sources = neighbours.heard().filter(is_source);
         let source =
@@ -267,15 +248,8 @@ impl Syncs {
     }
 
     /// Records the start of the sync that [`Self::next`] has returned.
-    pub(super) fn start(
-        &mut self,
-        topic: NetworkTag,
-        source: PublicKey,
-        table: &Table,
-        now: Duration,
-    ) {
-        let digests = self.digests.entry(topic).or_default();
-        let is_stranger = digests.on_sync_started(&source, now) && now >= self.surge.until();
+    pub(super) fn start(&mut self, source: PublicKey, table: &Table, now: Duration) {
+        let is_stranger = self.digests.on_sync_started(&source, now) && now >= self.surge.until();
         let is_merge = self.strangers.remove(&source).is_some() || is_stranger;
         let mut unlisted = BTreeSet::new();
         if let (Some((due, interval)), Some(period)) = (self.timer, self.period)
@@ -293,7 +267,6 @@ impl Syncs {
         self.n_failures += u32::from(self.source().is_some());
         (self.is_wanted, self.skips_next_gap) = (false, false);
         self.last = Some(Sync {
-            topic,
             source,
             started_at: now,
             first_entry_at: None,

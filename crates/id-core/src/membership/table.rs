@@ -5,12 +5,11 @@
 //! The submodules decide which statements enter the table. `admission` runs the cheap checks, and
 //! checks the sender's `budgets`, the `signatures`, and the precedence over what is held.
 //! `tombstones` keeps removed peers out, `refusals` records why statements were refused, and
-//! `duplicate` handles another node with this node's key. `copies` holds a peer's announcements
-//! under other secrets.
+//! `duplicate` handles another node with this node's key.
 
 pub(super) mod admission;
 pub(super) mod budgets;
-mod copies;
+
 #[cfg(test)]
 pub(crate) mod decode_cache;
 pub(super) mod duplicate;

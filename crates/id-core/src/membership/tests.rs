@@ -24,13 +24,13 @@ mod random;
 mod recalls;
 mod restored;
 mod schedule;
+mod secrets;
 mod seq;
 mod succession;
 mod sybil;
 mod sync;
 mod table;
 mod tags;
-mod topics;
 mod verification;
 
 use std::sync::Arc;
@@ -56,8 +56,8 @@ impl Membership {
         self.announcer.own()
     }
 
-    pub(crate) fn own_in(&self, tag: NetworkTag) -> &SignedAnnouncement {
-        self.announcer.own_in(tag)
+    pub(crate) fn own_under(&self, tag: NetworkTag) -> &SignedAnnouncement {
+        self.announcer.own_under(tag)
     }
 
     pub(crate) fn has_entry(&self, peer: &[u8; 32]) -> bool {
@@ -74,24 +74,12 @@ impl Membership {
         self.peers.check_invariants(&self.table);
         self.liveness.check_invariants(&self.peers);
         assert!(self.neighbours.silent().all(|peer| self.neighbours.contains(peer)));
-        for topic in &self.topics {
-            let held = self.table.iter().filter_map(|it| self.entry_in(topic.tag, &it.node_id()));
-            assert_eq!(held.clone().count(), topic.n_peers);
-            let alive = held.filter(|it| !self.peers.is_suspect(&it.node_id()));
-            let add = |digest: TableDigest, it: &Arc<Entry>| {
-                digest.replace(&it.node_id(), None, Some(it.announcement.seq))
-            };
-            assert_eq!(alive.fold(Default::default(), add), topic.digest);
-            assert!(
-                topic
-                    .copies
-                    .keys()
-                    .all(|it| self.entry(it).is_some_and(|it| it.tag() != topic.tag))
-            );
-            assert!(topic.leaves.keys().all(|it| self.table.contains(it)));
-            assert!(topic.neighbours.is_subset(self.neighbours()));
-        }
-        assert!(self.neighbours().iter().all(|it| self.link_to(it).is_some()));
+        let alive = self.table.iter().filter(|it| !self.peers.is_suspect(&it.node_id()));
+        let add = |digest: TableDigest, it: &Arc<Entry>| {
+            digest.replace(&it.node_id(), None, Some(it.announcement.seq))
+        };
+        assert_eq!(alive.fold(Default::default(), add), self.digest);
+        assert!(self.table.iter().all(|it| self.rules.check_held(&it.node_id(), it.tag()).is_ok()));
         self.check_access();
         self.check_tags();
         self.out.refusals.check_invariants();

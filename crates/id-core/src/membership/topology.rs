@@ -2,22 +2,16 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use id_proto::{AddressPolicy, NetworkTag, Source, iroh_base::PublicKey};
+use id_proto::{AddressPolicy, Source, iroh_base::PublicKey};
 
 use super::{Entry, Membership, Now, Output, Removal, RetryPriority};
-use crate::{AccessList, roster::ReservedNames, timings::SURGE};
+use crate::{AccessList, SecretRule, SecretRules, roster::ReservedNames, timings::SURGE};
 
 impl Membership {
-    pub(super) fn on_neighbour_up(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {
-        let is_linked_elsewhere = self.link_to(&peer).is_some() && !self.is_linked_in(tag, &peer);
+    pub(super) fn on_neighbour_up(&mut self, peer: PublicKey, now: Now) {
         // Ignore a denied peer. Its connection is being closed, or gossip has accepted it despite
         // the access list.
-        let Some(topic) = self.topic_mut(tag).filter(|it| it.access.admits(&peer)) else { return };
-        topic.neighbours.insert(peer);
-        if self.topics.len() > 1 {
-            self.on_topic_link(tag, peer, now.mono);
-        }
-        if is_linked_elsewhere {
+        if !self.access.admits(&peer) {
             return;
         }
         self.table.protect(peer);
@@ -46,7 +40,7 @@ impl Membership {
         if (is_new || is_unknown) && self.is_large() && self.neighbours.hears_any() {
             // An unknown neighbour has usually just joined, and its table is a copy of this node's.
             // Wait for its digest before syncing.
-            self.syncs.expect(tag, peer, now.mono + 2 * SURGE.join);
+            self.syncs.expect(peer, now.mono + 2 * SURGE.join);
         } else if is_new || !self.hears(&peer, now.mono) {
             self.syncs.want_from(peer, now.mono);
         }
@@ -56,10 +50,7 @@ impl Membership {
         self.on_sign_of_life(&peer);
     }
 
-    pub(super) fn on_neighbour_down(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {
-        if self.topic(tag).is_none() || !self.unlink(tag, &peer) {
-            return;
-        }
+    pub(super) fn on_neighbour_down(&mut self, peer: PublicKey, now: Now) {
         if self.neighbours.answered_at(&peer).is_some() {
             self.out.push(Output::Connect(peer));
         }
@@ -70,16 +61,9 @@ impl Membership {
         }
     }
 
-    /// Removes the link to `peer` in one topic. Returns whether no other remains.
-    fn unlink(&mut self, tag: NetworkTag, peer: &PublicKey) -> bool {
-        self.out.changed |= self.topic_mut(tag).is_some_and(|it| it.neighbours.remove(peer));
-        self.syncs.on_unlinked(tag, peer);
-        self.liveness.on_change();
-        self.link_to(peer).is_none()
-    }
-
     fn remove_neighbour(&mut self, peer: &PublicKey) {
         self.out.changed |= self.neighbours.remove(peer);
+        self.liveness.on_change();
         self.liveness.detector.forget(peer);
         self.syncs.neighbour_down(peer);
         if !self.configured.contains(peer) {
@@ -104,15 +88,15 @@ impl Membership {
         }
     }
 
-    /// Applies the same access list to all topics.
+    /// Applies the access list of a node that has one secret.
     pub(super) fn on_access_changed(&mut self, access: Arc<AccessList>, now: Now) {
-        self.topics.iter_mut().for_each(|it| it.access = access.clone());
+        self.rules = SecretRules::only(self.tag(), access.clone()).into();
         if self.apply_access(access, &BTreeSet::new(), now) {
             self.syncs.want();
         }
     }
 
-    /// Applies the topics' access lists. `access` is the list that admits the most peers.
+    /// Applies the access list that admits the most peers.
     ///
     /// Removes denied peers, and the entries that only they vouched for, since they may have been
     /// denied for inventing peers. The nodes in `former` stay revoked, even if `access` admits
@@ -126,34 +110,29 @@ impl Membership {
         former: &BTreeSet<PublicKey>,
         now: Now,
     ) -> bool {
-        if self.access == access && self.topics.len() == 1 {
+        if self.access == access {
             return false;
         }
         let old = std::mem::replace(&mut self.access, access);
         self.out.changed = true;
-        let links =
-            self.topics.iter().flat_map(|it| it.neighbours.iter().map(|peer| (it.tag, *peer)));
-        let denied: Vec<_> = links.filter(|(tag, peer)| !self.admits_in(*tag, peer)).collect();
-        for (tag, peer) in denied {
-            if self.unlink(tag, &peer) {
-                self.remove_neighbour(&peer);
-            }
-        }
+        let denied = self.neighbours().iter().filter(|it| !self.access.admits(it));
+        denied.copied().collect::<Vec<_>>().iter().for_each(|it| self.remove_neighbour(it));
         self.peers.end_redials(|peer| self.access.admits(peer), now.mono);
         if !self.is_revoked() {
             self.peers.on_access_changed(&old, &self.access, former, now.mono);
         }
-        self.drop_copies(|this, it| !this.admits_in(it.tag(), &it.node_id()), now);
+
         for entry in self.table.iter().cloned().collect::<Vec<_>>() {
-            if self.enforce_topic_access(&entry, now) {
-                self.check_vouchers(&entry, now);
+            match self.access.admits(&entry.node_id()) {
+                true => self.check_vouchers(&entry, now),
+                false => self.remove(entry.node_id(), Removal::Denied, now),
             }
         }
         let access = self.access.clone();
         self.judge(now, |it, cx| it.void_denied_suspicions(&access, cx));
         // The first allow list needs no sync: it vouches for every peer that it admits, so none of
         // these was removed.
-        old != self.access && (old.allow.is_some() || self.access.allow.is_none())
+        old.allow.is_some() || self.access.allow.is_none()
     }
 
     /// Removes the peers that announce a name which the roster reserves for another.
@@ -186,8 +165,8 @@ impl Membership {
             Source::Told(by) => self.access.admits(&by),
             _ => true,
         };
-        let vouches = |it: &super::Topic| it.access.vouches_for(&peer);
-        let is_certain = self.is_certain(entry) || self.topics.iter().any(vouches);
+        let vouches = |it: &SecretRule| it.access.vouches_for(&peer);
+        let is_certain = self.is_certain(entry) || self.rules.secrets().iter().any(vouches);
         match self.access.admits(&entry.introducer) && is_responder_admitted {
             true => {}
             false if is_certain => {

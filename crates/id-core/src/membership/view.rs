@@ -1,20 +1,17 @@
 //! Immutable snapshots of a membership, and the explanations that are derived from them.
 //!
-//! `peers` reads the state of each peer from its record. `topics` selects the part that the holders
-//! of one secret may read.
+//! `peers` reads the state of each peer from its record.
 
 pub(super) mod peers;
-mod topics;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_proto::{
     AddressPolicy, AuthorBudget, Departed, Explanation, IdRange, IntroducersReport, LastDial,
-    LastRefusal, Lost, NextDial, PeerEntry, SignedAnnouncement, Source, Statement, Word,
-    iroh_base::PublicKey,
+    LastRefusal, Lost, NetworkTag, NextDial, PeerEntry, SignedAnnouncement, Source, Statement,
+    Word, iroh_base::PublicKey,
 };
 
-use self::topics::TopicSnapshot;
 use super::{
     ConfiguredPeers, Entry, Share, Stats,
     liveness::suspicions::SuspicionCounts,
@@ -28,7 +25,7 @@ use super::{
     },
     tags::TagSnapshot,
 };
-use crate::timings::RECONNECT;
+use crate::{SecretRules, timings::RECONNECT};
 
 /// A snapshot of a membership. Readers may hold it for any time without blocking the writer.
 #[derive(Debug, Clone)]
@@ -37,7 +34,7 @@ pub struct View {
     pub own: SignedAnnouncement,
     /// The peers, sorted by node id.
     pub entries: Vec<Arc<Entry>>,
-    /// The neighbours in the gossip topic, or in any of them while the secret changes.
+    /// The neighbours in the gossip topic.
     pub neighbours: Vec<PublicKey>,
     /// Whether gossip is on, but no neighbour is responsive.
     pub isolated: bool,
@@ -72,6 +69,26 @@ pub struct BootstrapPeers {
 }
 
 impl View {
+    /// Returns the rules of the served secrets.
+    pub fn rules(&self) -> &SecretRules {
+        &self.knowledge.rules
+    }
+
+    /// Returns whether the node uses or accepts the secret with this tag.
+    pub fn accepts(&self, tag: NetworkTag) -> bool {
+        self.rules().get(tag).map_or(tag == self.own.network_tag, |it| !it.is_removed)
+    }
+
+    /// Returns the view for the holders of one secret, in which this node's announcement has that
+    /// secret's tag. Returns `None` if the node does not serve the secret.
+    pub fn under(self: &Arc<Self>, tag: NetworkTag) -> Option<Arc<Self>> {
+        if tag == self.own.network_tag {
+            return Some(self.clone());
+        }
+        let own = self.knowledge.own_under.iter().find(|it| it.network_tag == tag)?.clone();
+        Some(Arc::new(Self { own, ..Self::clone(self) }))
+    }
+
     /// Returns this node's entry and then the peers' in wire form, with their ages at `now`.
     pub fn to_wire(&self, now: Duration) -> impl Iterator<Item = PeerEntry<SignedAnnouncement>> {
         let entries = self.entries.iter().map(move |entry| entry.to_wire(now));
@@ -183,8 +200,9 @@ impl View {
 #[derive(Debug, Clone, Default)]
 pub struct Knowledge {
     pub(super) is_private: bool,
-    /// Empty if the node is in one topic, and so are all its peers.
-    pub(super) topics: Vec<TopicSnapshot>,
+    pub(super) rules: Arc<SecretRules>,
+    /// This node's announcement under each served secret but the one in use.
+    pub(super) own_under: Vec<SignedAnnouncement>,
     pub(super) configured: ConfiguredPeers,
     pub(super) budgets: Budgets,
     pub(super) n_introducers: usize,

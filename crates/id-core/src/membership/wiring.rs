@@ -4,3 +4,5 @@ mod announce;
 mod liveness;
 mod peers;
 mod sync;
+
+pub use self::liveness::Links;

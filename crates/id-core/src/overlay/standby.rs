@@ -44,8 +44,8 @@ impl Core {
         } else if !is_due && !self.membership.is_leaving() && self.standby.take().is_some() {
             self.outputs.push(Output::Standby(false));
             self.membership.set_standby(false, now);
-            // The new meshes begin with the default policy.
-            self.policies.iter_mut().for_each(|(_, policy)| *policy = MeshPolicy::default());
+            // The new mesh begins with the default policy, and knows no neighbour.
+            self.policy = MeshPolicy::default();
             self.send_policy(now.mono);
             self.restart_search(now.mono);
         }

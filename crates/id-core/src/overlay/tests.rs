@@ -126,7 +126,7 @@ fn leave_follows_a_graft_of_all_neighbours() {
     let position = |is_meant: fn(&Output) -> bool| outputs.iter().position(is_meant).unwrap();
     assert!(
         position(|it| matches!(it, Output::GraftAll))
-            < position(|it| matches!(it, Output::In(_, super::TopicOutput::Broadcast(_))))
+            < position(|it| matches!(it, Output::Topic(super::TopicOutput::Broadcast(_))))
     );
 }
 
@@ -149,7 +149,7 @@ fn long_isolation_has_mostly_brief_dials_and_no_longer_pauses() {
                     ends_at = Some(now + timeout);
                     dials.push((now, timeout));
                 }
-                Output::In(_, TopicOutput::Join(_)) => n_joins += 1,
+                Output::Topic(TopicOutput::Join(_)) => n_joins += 1,
                 _ => {}
             }
         }

@@ -7,12 +7,14 @@ mod availability;
 mod checker;
 mod churn;
 mod cluster;
+mod guests;
 mod history;
 mod host;
 mod isolation;
 mod rosters;
 mod scorecard;
 mod secret_changes;
+mod thief;
 mod written;
 
 use std::{ops::Range, time::Duration};

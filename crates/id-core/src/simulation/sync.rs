@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use id_proto::{IdRange, MetaRequest, ReconcileRequest, iroh_base::PublicKey};
+use id_proto::{IdRange, MetaRequest, NetworkTag, ReconcileRequest, iroh_base::PublicKey};
 use rand::RngExt;
 
 use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, SimEvent, World, node::Node};
@@ -18,6 +18,8 @@ const ROUND_BYTES: u64 = 300;
 /// The results of all requests of a sync.
 #[derive(Debug, Default)]
 pub(super) struct Response {
+    /// The secret that the responder has proved.
+    tag: Option<NetworkTag>,
     matching: Vec<IdRange>,
     entries: Vec<Vec<u8>>,
 }
@@ -25,20 +27,20 @@ pub(super) struct Response {
 impl Node {
     /// Runs all rounds against the peer's current table, and delivers the results after the last.
     pub(super) fn sync(&mut self, with: Id, world: &mut World<'_>) {
-        let tag = self.members().reconciler([0; 16]).0;
-        self.in_topic(tag, world, |node, world| node.sync_topic(with, world));
-    }
-
-    fn sync_topic(&mut self, with: Id, world: &mut World<'_>) {
+        let (secret, n_proofs) = self.choose_secret(with, world);
         let after = world.handshake(with, 4, DIAL_TIMEOUT);
-        let Some(mut after) = after.filter(|_| world.serves(with, world.network.topic)) else {
+        let Some((tag, mut after)) = secret.filter(|it| world.is_served(with, *it)).zip(after)
+        else {
             return world.schedule(DIAL_TIMEOUT, SimEvent::Synced { with, response: None });
         };
-        let (tag, mut reconciler) = self.members().reconciler(world.network.rng.random());
+        after += world.request_proofs(with, n_proofs);
+        let mut reconciler = self.members().reconciler(world.network.rng.random());
         let now = world.network.nodes[with].clock(world).mono;
         let view = std::sync::Arc::new(world.network.nodes[with].view());
-        let (view, mut response) =
-            (view.under(tag, |_| false).expect("it is served"), Response::default());
+        let (view, mut response) = (
+            view.under(tag).expect("it is served"),
+            Response { tag: Some(tag), ..Response::default() },
+        );
         let (mut len, mut n_rounds) = (0, 0);
         while let Some(request) = reconciler.next_request() {
             let items: Vec<_> = match &request {
@@ -73,13 +75,14 @@ impl Node {
         world: &mut World<'_>,
     ) {
         let end = if response.is_some() { SyncEnd::Complete } else { SyncEnd::Failed };
-        let Response { matching: ranges, entries } = response.unwrap_or_default();
-        self.step(Input::Matching { by, ranges }, world);
+        let Response { tag, matching: ranges, entries } = response.unwrap_or_default();
+        let tag = tag.unwrap_or(self.members().tag());
+        self.step_under(tag, Input::Matching { by, ranges }, world);
         for item in &entries {
             if !self.members().wants_more_of(&by) {
                 break;
             }
-            self.step(Input::Told { item, by }, world);
+            self.step_under(tag, Input::Told { item, by }, world);
         }
         self.step(Input::Synced { peer: by, end }, world);
     }

@@ -185,7 +185,7 @@ fn crash_a_third(seeds: RangeInclusive<u64>) {
 fn are_linked(network: &Network, ids: Range<usize>) -> bool {
     let (mut reached, mut frontier) = (BTreeSet::from([ids.start]), vec![ids.start]);
     while let Some(id) = frontier.pop() {
-        let peers = network.nodes[id].links.open().map(|(_, peer, _)| peer);
+        let peers = network.nodes[id].links.open().map(|(peer, _)| peer);
         frontier.extend(peers.filter(|peer| ids.contains(peer) && reached.insert(*peer)));
     }
     reached.len() == ids.len()

@@ -12,7 +12,7 @@ impl World<'_> {
             return;
         }
         let line = match output {
-            Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes) {
+            Output::Topic(TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes) {
                 Ok(GossipMessage::Announce(it)) => Some(("announce", it.claimed().node_id)),
                 Ok(GossipMessage::Suspect(it)) => Some(("accuse", it.claimed().suspect)),
                 Ok(GossipMessage::Retract(it)) => Some(("retract", it.claimed().0.suspect)),
@@ -21,13 +21,9 @@ impl World<'_> {
             },
             Output::Probe(addr) => Some(("dial", addr.id)),
             Output::SyncFrom(peer) => Some(("sync", *peer)),
-            Output::In(_, TopicOutput::Join(peer)) => Some(("join", *peer)),
-            Output::In(_, TopicOutput::RequestNeighbour(peer, _)) => Some(("request", *peer)),
-            Output::Topics(plans) => Some((
-                ["1 topic", "2 topics", "3 topics", "4 topics", "more topics"]
-                    [plans.len().min(5) - 1],
-                self.key(self.me),
-            )),
+            Output::Topic(TopicOutput::Join(peer)) => Some(("join", *peer)),
+            Output::Topic(TopicOutput::RequestNeighbour(peer, _)) => Some(("request", *peer)),
+            Output::Serve(_) => Some(("serve", self.key(self.me))),
             Output::Disconnect(peer) => Some(("disconnect", *peer)),
             Output::Silence { peer, is_silent: true } => Some(("silent", *peer)),
             Output::Silence { peer, is_silent: false } => Some(("heard", *peer)),

@@ -101,7 +101,7 @@ impl End {
 impl Network {
     /// Silently ends the paths of a node's connections.
     pub(super) fn break_links(&mut self, id: Id) {
-        let own = self.nodes[id].links.open().map(|(.., link)| link);
+        let own = self.nodes[id].links.open().map(|(_, link)| link);
         for link in own.chain(self.nodes.iter().flat_map(|node| node.links.to(id))) {
             self.ends[link as usize].iter_mut().for_each(|end| end.is_broken = true);
         }
@@ -110,7 +110,7 @@ impl Network {
     /// Returns whether `peer` has a working connection to `id`.
     pub(super) fn are_linked(&self, id: Id, peer: Id) -> bool {
         let works = |end: &End| !end.is_broken && !end.is_closed;
-        self.nodes[peer].links.to(id).any(|it| self.ends[it as usize].iter().all(works))
+        self.nodes[peer].links.to(id).is_some_and(|it| self.ends[it as usize].iter().all(works))
     }
 }
 
@@ -242,14 +242,14 @@ impl World<'_> {
     }
 
     /// Closes this end. The last frames and the close are exempt from random packet loss.
-    pub(super) fn close(&mut self, peer: Id, link: u64) {
+    pub(super) fn close(&mut self, peer: Id, link: u64, is_outdated: bool) {
         let (me, arrival) = (self.me, self.now() + self.latency(peer));
         let end = self.end(me, peer, link);
         (end.is_closed, end.arrives_at) = (true, end.arrives_at.max(arrival));
         let at = end.arrives_at;
         if !end.is_broken && self.carries(me, peer) {
             self.deliver(peer, link);
-            self.network.schedule_at(at, peer, SimEvent::Closed { peer: me, link });
+            self.network.schedule_at(at, peer, SimEvent::Closed { peer: me, link, is_outdated });
         }
     }
 

@@ -114,7 +114,7 @@ impl Peers for View {
     }
 
     fn known_in(&self, tag: NetworkTag) -> BTreeSet<PublicKey> {
-        let present = self.entries.iter().filter(|it| self.entry_in(tag, &it.node_id()).is_some());
+        let present = self.entries.iter().filter(|it| it.tag() == tag);
         let gone = self.gone().map(|it| it.entry).filter(|it| it.tag() == tag);
         present.chain(gone).map(|it| it.node_id()).collect()
     }

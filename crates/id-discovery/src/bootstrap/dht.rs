@@ -63,7 +63,7 @@ pub(crate) use self::{
 };
 use crate::{
     bootstrap::{Channel, Resolver},
-    net::{AnnounceAddrs, Clock},
+    net::{AnnounceAddrs, Clock, Context},
 };
 
 /// Maximum number of concurrent address lookups. Origin: this covers all peers that one poll can
@@ -79,7 +79,8 @@ impl<F: Fn(PublicKey) -> BoxFuture<'static, ()> + Send + 'static> Resolve for F 
 /// Starts the DHT channel.
 pub(crate) fn search(dht: Dht, resolver: Resolver, contact: watch::Sender<DhtContact>) -> Channel {
     let (line, status) = watch::channel("starting".to_owned());
-    let state = State { line, contact, core: resolver.found.clone() };
+    let narrow = narrow_to_holders(resolver.context.clone());
+    let state = State { line, contact, core: resolver.found.clone(), narrow };
     let supervisor = resolver.context.supervisor.clone();
     let start = move || start(dht.clone(), resolver.clone(), state.clone());
     Channel { status, _running: supervisor.spawn_restarting("dht", start) }
@@ -91,6 +92,22 @@ struct State {
     line: watch::Sender<String>,
     contact: watch::Sender<DhtContact>,
     core: mpsc::Sender<Input<'static>>,
+    narrow: Narrow,
+}
+
+/// Returns the view for the search under one secret, unless the node no longer serves that secret.
+type Narrow = Arc<dyn Fn(&Arc<View>) -> Option<Arc<View>> + Send + Sync>;
+
+/// Keeps only the neighbours that have the secret of `context`. The published record names them,
+/// and its readers send them the secret's topic id.
+fn narrow_to_holders(context: Context) -> Narrow {
+    Arc::new(move |view| {
+        let mut view = view.under(context.network.tag())?;
+        if !view.neighbours.iter().all(|it| context.has_evidence(it)) {
+            Arc::make_mut(&mut view).neighbours.retain(|it| context.has_evidence(it));
+        }
+        Some(view)
+    })
 }
 
 fn start(dht: Dht, resolver: Resolver, state: State) -> impl Future<Output = ()> {
@@ -98,7 +115,7 @@ fn start(dht: Dht, resolver: Resolver, state: State) -> impl Future<Output = ()>
     let (clock, mut view) = (context.clock, context.view.clone());
     let records = Records::new(&context.network, context.endpoint.secret_key());
     let now = view.borrow_and_update().clone();
-    let now = now.under(context.network.tag(), |_| false).unwrap_or(now);
+    let now = (state.narrow)(&now).unwrap_or(now);
     let search = Search::new(records, context.role, now, clock.now().mono, rand::random());
     let search = search.counting(dht.counts().clone());
     // A BEP 5 announcement reveals the sender's IP address.
@@ -159,12 +176,11 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
             // The events for the two searches.
             let events = tokio::select! {
                 changed = view.changed() => match changed {
-                    // Use only the view under this search's secret. The published record names
-                    // this node's neighbours, and its readers send this secret's topic id to them.
-                    Ok(()) => match view.borrow_and_update().under(self.own.search.tag(), |_| false) {
-                        Some(view) => [Some(Event::View(view.clone())), Some(Event::View(view))],
-                        None => continue,
-                    },
+                    Ok(()) => {
+                        let view = view.borrow_and_update().clone();
+                        let Some(view) = (self.state.narrow)(&view) else { continue };
+                        [Some(Event::View(view.clone())), Some(Event::View(view))]
+                    }
                     Err(_) => return,
                 },
                 event = self.own.next_event() => [Some(event), None],

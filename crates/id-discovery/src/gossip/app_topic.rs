@@ -288,9 +288,15 @@ impl JoinSelector {
         Self { view, networks, audience, is_member, n_members: 0, backoff: Backoff::default() }
     }
 
-    /// Returns whether `peer` may be a neighbour.
+    /// Returns whether `peer` may become a neighbour, once it has given any [missing
+    /// proof](Self::missing_proof).
     pub(super) fn admits(&self, peer: &PublicKey) -> bool {
-        // Check the accepted networks and not just the table, which keeps a peer for a while after
+        self.audience == Audience::Open || self.view.borrow().entry(peer).is_some()
+    }
+
+    /// Returns whether `peer` may stay a neighbour.
+    pub(super) fn keeps(&self, peer: &PublicKey) -> bool {
+        // Check the served secrets and not just the table, which may keep a peer for a while after
         // this node has stopped serving the peer's secret.
         self.audience == Audience::Open || self.networks.borrow().iter().any(|it| it.lists(peer))
     }

@@ -24,7 +24,7 @@ use id_core::{
 use iroh::endpoint::{Connection, ConnectionError, RecvStream, SendStream, VarInt, WriteError};
 use iroh_gossip::TopicId;
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{Instant, Interval, MissedTickBehavior, interval, sleep_until, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -58,6 +58,8 @@ const DRAIN_TIME: Duration = Duration::from_millis(700);
 
 /// The reason with which [`End::Refused`] closes a connection.
 const REFUSED: &[u8] = b"refused";
+/// The reason with which [`End::Outdated`] closes a connection.
+const OUTDATED: &[u8] = b"outdated";
 
 /// An event of a link.
 #[derive(Debug)]
@@ -73,6 +75,8 @@ pub(super) enum LinkEvent {
 pub(super) struct Link {
     queue: Option<mpsc::Sender<Vec<u8>>>,
     streams: mpsc::Sender<Frames>,
+    /// The id with which further streams are opened.
+    pub(super) topic: watch::Sender<TopicId>,
     pub(super) shared_connection: Arc<SharedConnection>,
     n_written: Arc<AtomicU64>,
     /// The address that was last reported to the peer.
@@ -96,15 +100,24 @@ impl Link {
         let reader = Reader { number, rules, streams: opened, events, pacer: Pacer::new() };
         let stall_detector = StallDetector::new(connection.clone());
         let n_written = Arc::<AtomicU64>::default();
+        let topic = watch::Sender::new(rules.topic);
         let writer = Writer {
-            topic: rules.topic,
+            topic: topic.subscribe(),
             stream: None,
             queue,
             stall_detector,
             n_written: n_written.clone(),
         };
         let _task = AbortOnDropHandle::new(tokio::spawn(tracked(run(connection, reader, writer))));
-        Self { queue: Some(sender), streams, shared_connection, n_written, reported: None, _task }
+        Self {
+            queue: Some(sender),
+            streams,
+            topic,
+            shared_connection,
+            n_written,
+            reported: None,
+            _task,
+        }
     }
 
     /// Returns whether the link runs over this connection.
@@ -197,14 +210,19 @@ async fn run(connection: Connection, reader: Reader, writer: Writer) {
     if end != End::Closed {
         end.close(&connection);
     }
-    let end = if was_refused(&connection) { End::Refused } else { end };
+    let end = refusal(&connection).unwrap_or(end);
     let _ = events.send((number, LinkEvent::Ended(end))).await;
 }
 
-/// Returns whether the peer has closed the connection as [`End::Refused`]. It is alive then, and a
-/// revoked node must not make the other members suspect it.
-fn was_refused(connection: &Connection) -> bool {
-    matches!(connection.close_reason(), Some(ConnectionError::ApplicationClosed(it)) if it.reason == REFUSED)
+/// Returns why the peer has refused the connection, if it has. It is alive then, and a revoked node
+/// must not make the other members suspect it.
+fn refusal(connection: &Connection) -> Option<End> {
+    let ConnectionError::ApplicationClosed(close) = connection.close_reason()? else { return None };
+    match &close.reason[..] {
+        REFUSED => Some(End::Refused),
+        OUTDATED => Some(End::Outdated),
+        _ => None,
+    }
 }
 
 struct Reader {
@@ -269,7 +287,7 @@ impl Pacer {
 }
 
 struct Writer {
-    topic: TopicId,
+    topic: watch::Receiver<TopicId>,
     stream: Option<SendStream>,
     queue: mpsc::Receiver<Vec<u8>>,
     stall_detector: StallDetector,
@@ -295,7 +313,7 @@ impl Writer {
         if self.stream.is_none() {
             let opened = self.stall_detector.unless_stalled(connection.open_uni()).await?;
             let stream = self.stream.insert(opened.map_err(|_| End::Closed)?);
-            let header = framed(self.topic.as_bytes());
+            let header = framed(self.topic.borrow().as_bytes());
             write_all(&mut self.stall_detector, stream, &header).await?;
         }
         let Some(stream) = &mut self.stream else { return Ok(()) };
@@ -406,6 +424,8 @@ pub(super) enum End {
     Malformed,
     /// One side has banned the other, denies it by its access lists, or is over a limit.
     Refused,
+    /// One side no longer serves any secret that the other has proved.
+    Outdated,
 }
 
 impl End {
@@ -417,6 +437,7 @@ impl End {
             Self::Poisoned => (5, b"poisoned"),
             Self::Malformed => (5, b"malformed"),
             Self::Refused => (5, REFUSED),
+            Self::Outdated => (5, OUTDATED),
         };
         connection.close(VarInt::from_u32(code), reason);
     }

@@ -11,6 +11,7 @@ use id_core::{
     gossip::{Notice, wire::FrameRules},
 };
 use id_proto::iroh_base::PublicKey;
+use iroh_gossip::TopicId;
 use tokio::time::Instant;
 
 use super::{
@@ -81,16 +82,24 @@ impl Links {
         Self { rules, events, max, n_opened: 0, open: BTreeMap::new(), by_peer: BTreeSet::new() }
     }
 
-    pub(super) fn open(&mut self, peer: PublicKey, shared_connection: Arc<SharedConnection>) {
+    /// Opens a link whose streams start with `topic`, and returns its number.
+    pub(super) fn open(
+        &mut self,
+        peer: PublicKey,
+        shared_connection: Arc<SharedConnection>,
+        topic: TopicId,
+    ) -> u64 {
         while self.links_to(&peer).count() >= MAX_PER_PEER {
             self.close_oldest_of(&peer);
         }
         self.n_opened += 1;
         let link = Link::open(self.n_opened, shared_connection, self.rules, self.events.clone());
+        link.topic.send_replace(topic);
         let now = Instant::now();
         let open = Open { peer, since: now, link, is_flushed: false, progress: Progress::new(now) };
         self.open.insert(self.n_opened, open);
         self.by_peer.insert((peer, self.n_opened));
+        self.n_opened
     }
 
     fn close_oldest_of(&mut self, peer: &PublicKey) {
@@ -145,8 +154,13 @@ impl Links {
         self.open.get(&number).map(|open| open.peer)
     }
 
-    pub(super) fn connection(&self, number: u64) -> Option<&Arc<SharedConnection>> {
-        self.open.get(&number).map(|open| &open.link.shared_connection)
+    pub(super) fn get(&self, number: u64) -> Option<&Link> {
+        self.open.get(&number).map(|open| &open.link)
+    }
+
+    /// Sets the number of neighbours that may be retained.
+    pub(super) fn set_max_retained(&mut self, max_retained: usize) {
+        self.max = max_retained + SPARE_LINKS;
     }
 
     fn links_to(&self, peer: &PublicKey) -> impl DoubleEndedIterator<Item = (u64, &Link)> {

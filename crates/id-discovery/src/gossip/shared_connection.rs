@@ -24,7 +24,6 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    handovers::Handovers,
     link::{End, FrameReader},
     swarm::TopicCommand,
 };
@@ -49,6 +48,8 @@ const REOFFER_DELAY: Duration = Duration::from_secs(1);
 /// The frames of one stream, followed by its error, if any.
 #[derive(Debug)]
 pub(crate) struct Frames {
+    /// The topic id that has opened the stream.
+    pub(super) topic: TopicId,
     /// The index of the QUIC stream.
     pub(super) number: u64,
     pub(super) queue: mpsc::Receiver<Result<Vec<u8>, End>>,
@@ -67,7 +68,6 @@ pub(crate) enum Incoming {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Topics {
     subscribers: Arc<Mutex<BTreeMap<TopicId, Subscriber>>>,
-    pub(super) handovers: Handovers,
 }
 
 #[derive(Debug)]
@@ -105,10 +105,18 @@ pub(super) enum NetworkTopics {
 }
 
 impl Topics {
-    /// Registers a membership topic, in place of an earlier task that may still be disconnecting.
-    pub(super) fn add_network(&self, topic: TopicId, to: mpsc::Sender<Incoming>) {
-        self.lock().remove(&topic);
-        self.register(topic, Subscriber { to, kind: SubscriberKind::Network });
+    /// Registers a membership topic under exactly the ids of its served secrets, in place of an
+    /// earlier task that may still be disconnecting.
+    pub(super) fn set_network(
+        &self,
+        ids: impl Iterator<Item = TopicId>,
+        to: &mpsc::Sender<Incoming>,
+    ) {
+        let mut topics = self.lock();
+        topics.retain(|_, it| !it.has_left() && !it.to.same_channel(to));
+        topics.extend(
+            ids.map(|id| (id, Subscriber { to: to.clone(), kind: SubscriberKind::Network })),
+        );
     }
 
     /// Registers an application topic. Returns `false` if the topic is already registered.
@@ -118,10 +126,7 @@ impl Topics {
         to: mpsc::Sender<Incoming>,
         commands: &mpsc::Sender<TopicCommand>,
     ) -> bool {
-        self.register(topic, Subscriber { to, kind: SubscriberKind::App(commands.downgrade()) })
-    }
-
-    fn register(&self, topic: TopicId, subscriber: Subscriber) -> bool {
+        let subscriber = Subscriber { to, kind: SubscriberKind::App(commands.downgrade()) };
         let mut topics = self.lock();
         // Topics don't unregister when they end.
         topics.retain(|_, subscriber| !subscriber.has_left());
@@ -142,10 +147,12 @@ impl Topics {
         let mut subscribers = topics
             .values()
             .filter(|it| matches!(it.kind, SubscriberKind::Network) && !it.to.is_closed());
-        match (subscribers.next(), subscribers.next()) {
-            (None, _) => NetworkTopics::None,
-            (Some(only), None) => NetworkTopics::One(only.to.clone()),
-            (Some(_), Some(_)) => NetworkTopics::Several,
+        match subscribers.next() {
+            None => NetworkTopics::None,
+            Some(first) if subscribers.all(|it| it.to.same_channel(&first.to)) => {
+                NetworkTopics::One(first.to.clone())
+            }
+            Some(_) => NetworkTopics::Several,
         }
     }
 
@@ -287,7 +294,7 @@ impl Demux {
                     let Some(shared_connection) = self.shared_connection.upgrade() else {
                         return Ok(());
                     };
-                    let frames = Frames { number: stream.number(), queue };
+                    let frames = Frames { topic, number: stream.number(), queue };
                     let _ = to.send(Incoming::Stream(shared_connection.clone(), frames)).await;
                     shared_connection.is_used.notify_one();
                 }

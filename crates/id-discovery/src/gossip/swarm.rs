@@ -4,12 +4,12 @@
 //! alone. An application topic advertises the dropped messages later, and pauses for neighbours
 //! that are slow but not stalled.
 
+mod admission;
 mod effects;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     pin::pin,
-    sync::Arc,
     time::Duration,
 };
 
@@ -21,12 +21,12 @@ use id_core::{
         mesh::{self, CROSSED_DIAL_WINDOW, Input, Mesh, Timer},
         wire::{FrameRules, InboundFrame},
     },
-    opens_link,
     overlay::Priority,
 };
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 use iroh::endpoint::Connection;
 use iroh_gossip::{
+    TopicId,
     api::{Event, Message as Content},
     proto::{DeliveryScope, PeerData},
 };
@@ -38,6 +38,8 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
+pub(super) use self::admission::Admission;
+pub(crate) use self::admission::Secrets;
 use self::effects::{DialResult, MAX_DIALS};
 use super::{
     GossipCount,
@@ -47,7 +49,7 @@ use super::{
     link::{End, LinkEvent},
     links::Links,
     peer_addr_cache::{self, PeerAddrCache},
-    shared_connection::{Incoming, NetworkTopics, SharedConnection, Topics},
+    shared_connection::{Incoming, NetworkTopics, Topics},
 };
 use crate::net::{Context, tracked};
 
@@ -72,6 +74,7 @@ pub(crate) enum TopicCommand {
     Broadcast(Vec<u8>),
     GraftAll,
     Policy(MeshPolicy),
+    Serve(Secrets),
     Join(Vec<PublicKey>),
     RequestNeighbour(PublicKey, Priority),
     Disconnect(PublicKey),
@@ -98,16 +101,19 @@ pub(crate) enum Listeners {
 #[derive(Debug)]
 pub(super) enum TopicKind {
     /// Signed membership statements. Unknown authors are rate-limited.
-    Membership,
+    Membership(Box<Admission>),
     /// Application messages, with backpressure.
     App(JoinSelector),
 }
 
 impl TopicKind {
-    fn admits(&self, peer: &PublicKey) -> bool {
+    /// Returns whether the topic's secrets or its audience admit `peer`.
+    fn admits(&self, context: &Context, peer: &PublicKey) -> bool {
         match self {
-            Self::Membership => true,
-            Self::App(selector) => selector.admits(peer),
+            Self::Membership(admission) => {
+                admission.contexts.iter().any(|it| it.access.admits(peer))
+            }
+            Self::App(selector) => context.access.admits(peer) && selector.admits(peer),
         }
     }
 }
@@ -173,7 +179,7 @@ impl Swarm {
     ) -> (Self, mpsc::Receiver<(u64, LinkEvent)>) {
         let (link_events, queue) = mpsc::channel(MAX_LINK_EVENTS);
         let mut config = mesh::Config::new(rules.topic, context.network.is_private());
-        config.has_statements = matches!(kind, TopicKind::Membership);
+        config.has_statements = matches!(kind, TopicKind::Membership(_));
         let started = Instant::now();
         let mut swarm = Self {
             config,
@@ -248,7 +254,7 @@ impl Swarm {
                     self.on_incoming(stream);
                 },
                 Some(addr) = addrs.next() => self.on_addr(&addr),
-                Ok(()) = lists.changed() => self.on_lists_changed(),
+                Ok(()) = lists.changed(), if matches!(self.kind, TopicKind::App(_)) => self.on_lists_changed(),
                 Ok(permit) = events.reserve(), if !self.events.is_empty() => {
                     if let Some(event) = self.events.pop_front() {
                         permit.send(event);
@@ -263,11 +269,15 @@ impl Swarm {
     fn on_command(&mut self, command: TopicCommand) {
         match command {
             TopicCommand::Broadcast(message) => {
+                if let TopicKind::Membership(admission) = &mut self.kind {
+                    admission.gate.on_broadcast(&message);
+                }
                 self.on_broadcast(&message);
                 self.step(Input::Broadcast(message));
             }
             TopicCommand::GraftAll => self.step(Input::GraftAll),
             TopicCommand::Policy(policy) => self.step(Input::Policy(policy)),
+            TopicCommand::Serve(secrets) => self.serve(secrets),
             TopicCommand::Join(peers) => self.join(peers),
             TopicCommand::RequestNeighbour(peer, priority) => {
                 self.request_neighbour(peer, priority)
@@ -300,32 +310,22 @@ impl Swarm {
     }
 
     fn request_neighbour(&mut self, peer: PublicKey, priority: Priority) {
-        if let Some(connection) = self.take_over_connection(peer) {
-            self.open(peer, connection);
-        }
         self.requested.insert(peer);
         self.step(Input::RequestNeighbour(peer, priority));
         self.requested.clear();
-    }
-
-    /// Returns the connection on which `peer`, as a neighbour in another network, has proved that it is
-    /// in this one. A second stream on it saves a handshake, and the two links share their pings.
-    fn take_over_connection(&self, peer: PublicKey) -> Option<Arc<SharedConnection>> {
-        let (network, me) = (&self.context.network, self.context.endpoint.id());
-        let is_needed = !self.links.contains(&peer) && !self.pending.contains_key(&peer);
-        let is_proof = |proof: &_| network.is_private() && network.admits(&peer, &me, Some(proof));
-        let offered = self.topics.handovers.take(&peer, is_proof);
-        offered.filter(|_| is_needed && self.admits(&peer))
     }
 
     fn on_addr(&mut self, addr: &EndpointAddr) {
         self.step(Input::OwnAddrs(own_addrs(&self.context, addr)));
     }
 
-    /// Closes the links to peers that are no longer admitted.
+    /// Closes an application topic's links to peers that are no longer admitted.
     fn on_lists_changed(&mut self) {
-        let access = &self.context.access;
-        self.links.close(End::Refused, |peer| !(access.admits(peer) && self.kind.admits(peer)));
+        if let TopicKind::App(selector) = &self.kind {
+            self.links.close(End::Refused, |peer| {
+                !(self.context.access.admits(peer) && selector.keeps(peer))
+            });
+        }
     }
 
     /// Returns when to wake up for timers. Periodic ones get time to run with the next poll instead.
@@ -338,7 +338,7 @@ impl Swarm {
     }
 
     fn slack(&self, delay: Duration) -> Duration {
-        let is_polled = matches!(self.kind, TopicKind::Membership);
+        let is_polled = matches!(self.kind, TopicKind::Membership(_));
         if is_polled && delay == MAINTENANCE_INTERVAL { delay } else { Duration::ZERO }
     }
 
@@ -379,12 +379,12 @@ impl Swarm {
             }
             return;
         }
-        match (self.admits(&peer), &self.kind) {
+        match (self.admits_with(frames.topic, &peer), &self.kind) {
             (true, _) => {
-                self.open(peer, shared_connection.clone());
+                self.open(peer, shared_connection.clone(), frames.topic);
                 self.links.read(&shared_connection, frames);
             }
-            (false, TopicKind::Membership)
+            (false, TopicKind::Membership(_))
                 if matches!(self.topics.networks(), NetworkTopics::One(_)) =>
             {
                 self.refuse(shared_connection.connection());
@@ -404,32 +404,28 @@ impl Swarm {
         End::Refused.close(connection);
     }
 
-    fn open(&mut self, peer: PublicKey, shared_connection: Arc<SharedConnection>) {
-        let pending = self.pending.remove(&peer).unwrap_or_default();
-        self.note_in_topic(peer);
-        self.context.routes.opened(shared_connection.connection());
-        self.links.open(peer, shared_connection);
-        pending.into_iter().for_each(|frame| self.send(peer, frame));
-    }
-
-    fn note_in_topic(&self, peer: PublicKey) {
-        if matches!(self.kind, TopicKind::Membership) {
-            self.context.evidence.note_in_topic(peer, &self.context.network);
-        }
+    /// Returns whether `peer` may have a link that opens with the id `topic`.
+    fn admits_with(&self, topic: TopicId, peer: &PublicKey) -> bool {
+        self.admits(peer)
+            && match &self.kind {
+                TopicKind::Membership(admission) => admission.context_of(topic, peer).is_some(),
+                TopicKind::App(_) => true,
+            }
     }
 
     fn admits(&self, peer: &PublicKey) -> bool {
         let is_banned = self.ban_list.is_banned(peer, Instant::now());
-        self.context.access.admits(peer)
-            && self.kind.admits(peer)
-            && !is_banned
-            && self.links.has_capacity_for(peer)
+        self.kind.admits(&self.context, peer) && !is_banned && self.links.has_capacity_for(peer)
     }
 
     fn on_link(&mut self, link: u64, event: LinkEvent) {
         let Some(peer) = self.links.peer_of(link) else { return };
         match event {
-            LinkEvent::Frame(frame) => self.on_frame(peer, link, frame),
+            LinkEvent::Frame(frame) => {
+                if let Some(frame) = self.pass(peer, link, frame) {
+                    self.on_frame(peer, link, frame)
+                }
+            }
             LinkEvent::Flushed => self.links.mark_flushed(link),
             LinkEvent::Ended(end) => self.on_ended(link, peer, end),
         }
@@ -446,12 +442,7 @@ impl Swarm {
                     false => self.context.gossip.count(GossipCount::Rationed),
                 };
             }
-            InboundFrame::TooLong(content) => return self.on_too_long(peer, content),
-            InboundFrame::Notice(Notice::Entered(proof))
-                if opens_link(&self.context.endpoint.id(), &peer) =>
-            {
-                self.links.connection(link).inspect(|it| self.topics.handovers.offer(it, proof));
-            }
+            InboundFrame::TooLong(content) => return self.deliver_locally(peer, content),
             InboundFrame::Request(_) => self.detect_restart(peer, link),
             _ => {}
         }
@@ -473,11 +464,11 @@ impl Swarm {
     /// Returns whether the author of a membership statement is not listed.
     fn is_unknown(&self, author: Option<[u8; 32]>) -> bool {
         let is_known = |id| self.context.address_book.has(id);
-        matches!(self.kind, TopicKind::Membership) && !author.as_ref().is_some_and(is_known)
+        matches!(self.kind, TopicKind::Membership(_)) && !author.as_ref().is_some_and(is_known)
     }
 
-    /// Delivers an oversized message locally, so that it is counted. It is not forwarded.
-    fn on_too_long(&mut self, peer: PublicKey, content: Vec<u8>) {
+    /// Delivers an oversized or invalid message locally, so that it is counted. It is not forwarded.
+    fn deliver_locally(&mut self, peer: PublicKey, content: Vec<u8>) {
         let (content, scope) = (content.into(), DeliveryScope::Neighbors);
         self.emit(Event::Received(Content { content, scope, delivered_from: peer }));
     }
@@ -488,13 +479,16 @@ impl Swarm {
         match end {
             End::Stalled => self.ban(peer, end, GossipCount::CutOff),
             End::Poisoned => self.ban(peer, end, GossipCount::Poisoned),
-            End::Closed | End::Malformed | End::Refused => {}
+            End::Closed | End::Malformed | End::Refused | End::Outdated => {}
         }
         if was_in_use {
             // A peer that changes neighbours sends `Disconnect` first, so this one has exited or
             // lost its path.
-            if end == End::Closed && self.mesh.neighbours().contains(&peer) {
-                self.events.push_back(super::Event::LinkLost(peer));
+            match end {
+                _ if !self.mesh.neighbours().contains(&peer) => {}
+                End::Closed => self.events.push_back(super::Event::LinkLost(peer)),
+                End::Outdated => self.events.push_back(super::Event::Outdated(peer)),
+                _ => {}
             }
             self.step(Input::Disconnected(peer));
         }

@@ -6,11 +6,13 @@
 //!   unless the peer has the topic id already: [`Context::admit`].
 //!
 //! A peer is not trusted merely because the configuration, mDNS, DNS or an import names it, or
-//! because it presents the network's tag, which is public.
+//! because it presents the network's tag, which is public. Nor is it because a gossip message names
+//! it: the mesh outlasts a change of the secret, and with it the names that a thief has planted.
 
-use std::{collections::BTreeSet, mem, time::Duration};
+use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
 use id_client::{Client, FailKind};
+use id_core::membership::Entry;
 use id_proto::{
     Network,
     iroh_base::{EndpointAddr, PublicKey},
@@ -36,7 +38,7 @@ pub(crate) struct Evidence(watch::Sender<Peers>);
 struct Peers {
     proven: Recent,
     in_topic: Recent,
-    /// Whether the secret was removed. The node stays in its network for a few more seconds.
+    /// Whether the secret was removed. The node serves it for a few more seconds.
     is_retired: bool,
 }
 
@@ -46,8 +48,8 @@ impl Evidence {
         self.0.send_if_modified(|peers| peers.proven.insert(peer));
     }
 
-    /// Records that `peer` knows the topic id of `network`, because the peer has sent that id, or
-    /// is named in a message of the topic or in a DHT record.
+    /// Records that `peer` knows the topic id of `network`, because the peer has sent that id, is
+    /// named in a DHT record, or is listed with the tag of `network`.
     pub(crate) fn note_in_topic(&self, peer: PublicKey, network: &Network) {
         if network.is_private() {
             self.0.send_if_modified(|peers| peers.in_topic.insert(peer));
@@ -79,9 +81,17 @@ impl Evidence {
 }
 
 impl Context {
-    /// Returns whether `peer` has announced itself under this secret.
+    /// Returns whether `peer` is listed, and entitled to this secret: it is a member, or has shown
+    /// that it holds the secret.
     pub(crate) fn lists(&self, peer: &PublicKey) -> bool {
-        self.view.borrow().entry_in(self.network.tag(), peer).is_some() && self.access.admits(peer)
+        let view = self.view.borrow();
+        let is_entitled = |tag| {
+            tag == self.network.tag()
+                || view.rules().is_member(peer.as_bytes())
+                || self.is_proven(peer)
+        };
+        view.entry(peer).is_some_and(|it| is_entitled(it.announcement.network_tag))
+            && self.access.admits(peer)
     }
 
     /// Returns whether `peer` has proved the secret, or there is none.
@@ -108,7 +118,10 @@ impl Context {
     /// Returns whether `peer` has the secret or the topic id, as far as this node knows.
     pub(crate) fn has_evidence(&self, peer: &PublicKey) -> bool {
         let is_in_topic = || self.evidence.0.borrow().in_topic.contains(peer);
-        self.is_proven(peer) || is_in_topic() || self.lists(peer)
+        let has_tag = |it: &Arc<Entry>| it.announcement.network_tag == self.network.tag();
+        let is_listed =
+            || self.view.borrow().entry(peer).is_some_and(has_tag) && !self.evidence.is_retired();
+        self.is_proven(peer) || is_in_topic() || is_listed()
     }
 
     /// Decides whether `peer` may get the topic id and be listed. Requests a proof if necessary.
@@ -117,6 +130,23 @@ impl Context {
             return Ok(());
         }
         self.prove(peer).await
+    }
+
+    /// Returns the first of the served `secrets` whose topic id `peer` may get. Requests proofs if
+    /// necessary.
+    pub(crate) async fn choose(secrets: Vec<Self>, peer: PublicKey) -> Result<Self, FailKind> {
+        for context in secrets.into_iter().filter(|it| it.access.admits(&peer)) {
+            let is_unambiguous =
+                !context.network.is_private() || context.view.borrow().rules().is_unambiguous();
+            let result = match is_unambiguous && context.has_evidence(&peer) {
+                true => Ok(()),
+                false => context.prove(peer).await,
+            };
+            if result != Err(FailKind::NotMember) {
+                return result.map(|()| context);
+            }
+        }
+        Err(FailKind::NotMember)
     }
 }
 

@@ -170,12 +170,13 @@ pub(super) async fn route(
             call.tx.send(node.discover(caller, callers, call.inner).await).await
         }
         (Message::ListPeers(call), Some(node)) => {
-            let query = TableQuery::new(&node, caller, proof, call.inner.max_entries, Vec::new());
+            let query = TableQuery::new(&node, caller, proof, call.inner.max_entries);
             query.list(callers, &call.tx).await
         }
         (Message::ListAllPeers(call), Some(node)) => {
-            let (max, former) = (call.inner.max_entries, call.inner.former());
-            TableQuery::new(&node, caller, proof, max, former).list(callers, &call.tx).await
+            TableQuery::new(&node, caller, proof, call.inner.max_entries)
+                .list(callers, &call.tx)
+                .await
         }
         (Message::Snapshot(call), Some(node)) => {
             node.snapshot(caller, callers, &call.inner, &call.tx).await

@@ -11,7 +11,7 @@ use id_core::{
 };
 use id_proto::{
     About, BeaconRequest, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest,
-    MembershipProof, MetaResponse, Network, NetworkTag, PeersPage, ReconcileRequest, StatesRequest,
+    MembershipProof, MetaResponse, Network, PeersPage, ReconcileRequest, StatesRequest,
     StatusReport, WhoamiResponse, iroh_base::PublicKey, version::ProtocolVersion,
 };
 use irpc::channel::{SendError, mpsc};
@@ -45,7 +45,7 @@ pub struct Responder {
     pub(crate) agent: String,
     pub features: Vec<String>,
     pub clock: Clock,
-    /// The whole table. A caller gets only the part that its secret permits.
+    /// The table, which all secrets share.
     pub view: watch::Receiver<Arc<View>>,
     /// Whether the node is on standby for another node with its key.
     pub(crate) standby: watch::Receiver<bool>,
@@ -103,42 +103,20 @@ impl Responder {
         is_member
     }
 
-    /// Authorizes a caller, and returns the part of the table that it may see: the peers under its
-    /// secret, and the peers that still announce themselves under a secret that is no longer
-    /// accepted.
+    /// Authorizes a caller, and returns the table.
     pub(super) fn view_for(
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
     ) -> Result<Arc<View>, MetaResponse> {
-        self.filtered_view_for(caller, proof, |_| true)
-    }
-
-    /// Like [`Self::view_for`], but includes a peer under a secret that is no longer accepted only
-    /// if `accepts` returns `true` for that secret's tag.
-    pub(super) fn filtered_view_for(
-        &self,
-        caller: PublicKey,
-        proof: Option<MembershipProof>,
-        accepts: impl Fn(NetworkTag) -> bool,
-    ) -> Result<Arc<View>, MetaResponse> {
         let view = self.admits(caller, proof).then(|| self.view.borrow().clone());
-        view.and_then(|it| self.part_for(caller, &it, accepts)).ok_or_else(not_a_member)
+        view.and_then(|it| self.under_secret(caller, &it)).ok_or_else(not_a_member)
     }
 
-    /// Returns the part of `whole` for an admitted caller: see [`Self::filtered_view_for`]. A guest
-    /// has no secret, and sees all of it, as on the node's page.
-    pub(super) fn part_for(
-        &self,
-        caller: PublicKey,
-        whole: &Arc<View>,
-        accepts: impl Fn(NetworkTag) -> bool,
-    ) -> Option<Arc<View>> {
-        if is_guest(&caller) {
-            Some(whole.clone())
-        } else {
-            whole.under(self.network.tag(), accepts)
-        }
+    /// Returns `view` with this node's announcement under the secret of an admitted caller, unless
+    /// the node no longer serves that secret. A guest has none.
+    pub(super) fn under_secret(&self, caller: PublicKey, view: &Arc<View>) -> Option<Arc<View>> {
+        if is_guest(&caller) { Some(view.clone()) } else { view.under(self.network.tag()) }
     }
 
     /// Handles `Whoami`. Non-members receive only the protocol versions.
@@ -175,25 +153,17 @@ impl Responder {
 
     pub(super) fn status(&self, caller: PublicKey, proof: Option<MembershipProof>) -> MetaResponse {
         match self.view_for(caller, proof) {
-            Ok(view) => {
-                let whole = self.view.borrow().clone();
-                MetaResponse::Status(self.status_report(caller, &view, &whole).encode())
-            }
+            Ok(view) => MetaResponse::Status(self.status_report(caller, &view).encode()),
             Err(refusal) => refusal,
         }
     }
 
-    /// Returns the status for a caller that may see the part `view` of the table `whole`.
-    pub(super) fn status_report(
-        &self,
-        caller: PublicKey,
-        view: &View,
-        whole: &View,
-    ) -> StatusReport {
+    /// Returns the status for an admitted caller.
+    pub(super) fn status_report(&self, caller: PublicKey, view: &View) -> StatusReport {
         if is_guest(&caller) {
-            return self.guest_report(whole);
+            return self.guest_report(view);
         }
-        let mut channels = self.channels(view, whole);
+        let mut channels = self.channels(view);
         // Only the operator's local tools get the paths, because other members need not learn which
         // peers this node is connected to.
         if self.access.list().own.contains(&caller) || caller == Audience::Owner.id() {
@@ -205,7 +175,7 @@ impl Responder {
             neighbours: view.neighbours.clone(),
             isolated: view.isolated,
             channels,
-            counters: self.counters(view, whole),
+            counters: self.counters(view),
         }
     }
 
@@ -253,24 +223,20 @@ impl Responder {
     }
 
     /// Returns the counters and the table's gauges.
-    fn counters(&self, view: &View, whole: &View) -> Vec<(String, u64)> {
+    fn counters(&self, view: &View) -> Vec<(String, u64)> {
         let n_unverified = view.n_unverified as u64;
         let bootstrap = view.bootstrap_peers(self.clock.now().mono);
         let (raised, refuted) = view.suspicions();
         let tag = self.network.tag();
-        let is_joining = self.doubt(whole).is_some_and(|it| it.is_joining());
-        let lagging = whole.omitted_in(tag).filter(|it| whole.accepts(tag) && !whole.accepts(*it));
+        let is_joining = self.doubt(view).is_some_and(|it| it.is_joining());
         let now = [
             ("table_verified", view.entries.len() as u64 - n_unverified),
             ("table_unverified", n_unverified),
             ("reachable", view.n_reachable() as u64),
-            ("joining", (is_joining || whole.is_changing_for(tag, &[])).into()),
-            ("under_other_secrets", whole.omitted_in(tag).count() as u64),
-            ("under_removed_secrets", lagging.count() as u64),
-            ("secrets_settled", (!whole.has_filling_topic()).into()),
-            ("secret_removed", (!whole.accepts(tag)).into()),
+            ("joining", is_joining.into()),
+            ("secret_removed", (!view.accepts(tag)).into()),
             ("gone", view.n_gone() as u64),
-            ("tags_missing", whole.n_missing_tags() as u64),
+            ("tags_missing", view.n_missing_tags() as u64),
             ("suspicions", raised),
             ("refutations", refuted),
             #[cfg(feature = "daemon")]
@@ -299,7 +265,7 @@ impl Responder {
         self.endpoint.socket.num_conns_opened.get().saturating_sub(closed)
     }
 
-    fn channels(&self, view: &View, whole: &View) -> Vec<(String, String)> {
+    fn channels(&self, view: &View) -> Vec<(String, String)> {
         let mut channels = self.channels.list(view.neighbours.len());
         if let (Some((_, gossip)), Some(limit)) = (channels.first_mut(), view.neighbour_limit()) {
             *gossip = format!("{gossip}, {limit}");
@@ -312,7 +278,7 @@ impl Responder {
         channels.extend(self.hubs.channels());
         #[cfg(feature = "blobs")]
         channels.extend(self.blobs.as_ref().and_then(Blobs::channel));
-        channels.extend(self.judge(whole, |it| it.standing()).into_channels());
+        channels.extend(self.judge(view, |it| it.standing()).into_channels());
         channels
     }
 
@@ -399,7 +365,7 @@ impl Responder {
         request: &ReconcileRequest,
         pages: &mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
-        let view = match self.filtered_view_for(caller, request.proof, |_| false) {
+        let view = match self.view_for(caller, request.proof) {
             Ok(view) => view,
             Err(refusal) => return pages.send(refusal).await,
         };

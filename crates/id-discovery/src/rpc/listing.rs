@@ -7,7 +7,7 @@ use id_core::{
     standing::{Channels, Listing},
 };
 use id_proto::{
-    ErrorCode, IdRange, MembershipProof, MetaResponse, NetworkTag, SignedAnnouncement, Standing,
+    ErrorCode, IdRange, MembershipProof, MetaResponse, SignedAnnouncement, Standing,
     iroh_base::PublicKey,
 };
 use irpc::channel::{SendError, mpsc};
@@ -111,14 +111,12 @@ impl Responder {
     }
 }
 
-/// A caller's request for the peers under its secret, and for the peers that still announce
-/// themselves under one of its `former` tags.
+/// A caller's request for the table.
 pub(super) struct TableQuery<'a> {
     node: &'a Responder,
     caller: PublicKey,
     proof: Option<MembershipProof>,
     max_entries: usize,
-    former: Vec<NetworkTag>,
     /// Whether the caller gets a partial table at once.
     accepts_partial: bool,
 }
@@ -129,17 +127,16 @@ impl<'a> TableQuery<'a> {
         caller: PublicKey,
         proof: Option<MembershipProof>,
         max_entries: u32,
-        former: Vec<NetworkTag>,
     ) -> Self {
         // Nodes sync from each other while they join, and the owner's `revoke` command watches the
-        // table fill. A guest has no secret that a table could be changing for.
+        // table fill. A guest reads the standing from the status.
         let accepts_partial = max_entries <= MAX_SYNC_ENTRIES
             || node.access.list().is_owner(&caller)
             || is_guest(&caller);
-        Self { node, caller, proof, max_entries: max_entries as usize, former, accepts_partial }
+        Self { node, caller, proof, max_entries: max_entries as usize, accepts_partial }
     }
 
-    /// Authorizes and charges the request. Returns the part of `whole` that the caller may list.
+    /// Authorizes and charges the request. Returns `whole` as the caller gets it.
     pub(super) fn admit(
         &self,
         whole: &Arc<View>,
@@ -152,7 +149,7 @@ impl<'a> TableQuery<'a> {
 
     fn table_of(&self, whole: &Arc<View>) -> Option<Arc<View>> {
         let tag = self.node.network.tag();
-        self.node.part_for(self.caller, whole, |it| self.former.contains(&it)).filter(|_| {
+        self.node.under_secret(self.caller, whole).filter(|_| {
             (self.accepts_partial || whole.accepts(tag))
                 && self.node.admits(self.caller, self.proof)
         })
@@ -160,9 +157,7 @@ impl<'a> TableQuery<'a> {
 
     /// Returns whether the table is still too short for this caller.
     pub(super) fn is_filling(&self, whole: &View) -> bool {
-        !self.accepts_partial
-            && (whole.is_changing_for(self.node.network.tag(), &self.former)
-                || self.node.judge(whole, |it| it.is_filling()))
+        !self.accepts_partial && self.node.judge(whole, |it| it.is_filling())
     }
 
     /// Handles `ListPeers` and `ListAllPeers`.

@@ -24,8 +24,7 @@ impl Responder {
         request: &SnapshotRequest,
         pages: &mpsc::Sender<MetaResponse>,
     ) -> Result<(), SendError> {
-        let query =
-            TableQuery::new(self, caller, request.proof, request.max_entries, request.former());
+        let query = TableQuery::new(self, caller, request.proof, request.max_entries);
         let (whole, now) = (self.view.borrow().clone(), self.clock.now().mono);
         let view = match query.admit(&whole, callers) {
             Ok(view) => view,
@@ -38,13 +37,9 @@ impl Responder {
             return query.send_while_filling(&view, pages).await;
         }
 
-        // Like `Status` and `States`, these also cover peers whose tags the caller has not named.
-        let wants_more = request.wants_status || request.max_states > 0;
-        let visible = wants_more.then(|| self.part_for(caller, &whole, |_| true)).flatten();
-        let status = visible.iter().filter(|_| request.wants_status);
-        let status = status.map(|view| self.status_report(caller, view, &whole).encode());
-        let status = status.map(|report| SnapshotItem::Status(&report).encode());
-        let states = visible.iter().flat_map(|view| stated(view, now));
+        let status = request.wants_status.then(|| self.status_report(caller, &view).encode());
+        let status = status.map(|report| SnapshotItem::Status(&report).encode()).into_iter();
+        let states = stated(&view, now);
         let states = states.take(request.max_states as usize);
         let states = states.map(|peer| SnapshotItem::State(&peer.encode()).encode());
         let report: Vec<_> = status.chain(states).collect();

@@ -1,7 +1,6 @@
 //! The handler of `Watch`, which sends a subscription to a caller.
 //!
-//! Events do not cover all that a list shows: the node's standing, and the peers that a change of
-//! the secret reveals or hides. A new snapshot follows whenever those change.
+//! Events do not cover the node's standing, so a new snapshot follows whenever that changes.
 
 use std::{
     convert::Infallible,
@@ -12,8 +11,8 @@ use std::{
 
 use id_core::{View, membership::stated};
 use id_proto::{
-    ErrorCode, MembershipProof, MetaResponse, NetworkTag, Peer, PeerEvent, PeersPage, WatchItem,
-    WatchRequest, iroh_base::PublicKey, limits::MAX_SECRETS,
+    ErrorCode, MembershipProof, MetaResponse, Peer, PeerEvent, PeersPage, WatchItem, WatchRequest,
+    iroh_base::PublicKey, limits::MAX_SECRETS,
 };
 use irpc::channel::{SendError, mpsc};
 use tokio::{
@@ -67,11 +66,9 @@ pub(super) async fn watch(
         networks,
         caller,
         request,
-        former: request.former(),
         pages,
         page: PeersPage::default(),
-        recent: Vec::new(),
-        outline: None,
+        doubt: None,
         own_seq: 0,
     };
     let Err(end) = watcher.run(callers).await;
@@ -93,33 +90,10 @@ impl End {
     }
 }
 
-/// The part of the table that one of the caller's secrets permits.
-struct Part {
+/// The responder of the caller's secret, and the table as it serves it.
+struct Access {
     node: Arc<Responder>,
     view: Arc<View>,
-}
-
-/// The facts about a list that change without an event.
-#[derive(PartialEq, Eq)]
-struct Outline {
-    doubt: Option<&'static str>,
-    has_filling_topic: bool,
-    /// For each of the caller's secrets, the numbers of peers under other and under removed ones.
-    omitted: Vec<(usize, usize)>,
-}
-
-impl Outline {
-    fn of(whole: &View, parts: &[Part]) -> Self {
-        let omitted = parts.iter().map(|part| {
-            let tags = || whole.omitted_in(part.node.network.tag());
-            (tags().count(), tags().filter(|it| !whole.accepts(*it)).count())
-        });
-        Self {
-            doubt: parts[0].node.doubt(whole).map(|it| it.state.as_str()),
-            has_filling_topic: whole.has_filling_topic(),
-            omitted: omitted.collect(),
-        }
-    }
 }
 
 struct Watcher<'a> {
@@ -127,21 +101,18 @@ struct Watcher<'a> {
     networks: &'a Networks,
     caller: PublicKey,
     request: &'a WatchRequest,
-    former: Vec<NetworkTag>,
     pages: &'a mpsc::Sender<MetaResponse>,
     /// The unsent items of the current run.
     page: PeersPage,
-    /// The parts at the last heartbeat, which still have the peers that have gone since.
-    recent: Vec<Part>,
-    /// That of the last snapshot, or `None` if a new one is due.
-    outline: Option<Outline>,
+    /// The node's doubt in the last snapshot, or `None` if a new one is due.
+    doubt: Option<Option<&'static str>>,
     /// The sequence number of the node's own announcement that was last sent.
     own_seq: u64,
 }
 
 impl Watcher<'_> {
     async fn run(&mut self, callers: &Callers) -> Result<Infallible, End> {
-        self.current_parts()?;
+        self.check_access()?;
         if !self.node.charge_list(self.caller, callers) {
             return Err(End::Refused(self.node.too_many_listings()));
         }
@@ -152,7 +123,7 @@ impl Watcher<'_> {
         };
         loop {
             let Subscription { view, events, .. } = self.subscribe(None).await?;
-            self.outline = None;
+            self.doubt = None;
             self.send_state(&view).await?;
             let n_missed = self.follow(events).await?;
             self.push(&WatchItem::Missed(n_missed).encode()).await?;
@@ -211,57 +182,34 @@ impl Watcher<'_> {
         }
     }
 
-    /// Sends the events of the peers that the caller may list.
     async fn send_events(&mut self, events: Vec<PeerEvent>) -> Result<(), End> {
         if events.is_empty() {
             return Ok(());
         }
-        let whole = self.node.view.borrow().clone();
-        let parts = self.parts(&whole)?;
-        let sees_all = Arc::ptr_eq(&parts[0].view, &whole);
         for event in events {
-            let Some(peer) = event.peer() else { continue };
-            match if sees_all { Some(peer.clone()) } else { self.as_listed(peer, &parts) } {
-                Some(peer) => self.push_peer(event.name(), &peer).await?,
-                None => self.outline = None,
+            if let Some(peer) = event.peer() {
+                self.push_peer(event.name(), peer).await?;
             }
         }
         self.end_run().await
     }
 
-    /// Returns `peer` with an announcement under one of the caller's secrets, if it has one.
-    fn as_listed(&self, peer: &Peer, parts: &[Part]) -> Option<Peer> {
-        let listed = parts.iter().chain(&self.recent).find_map(|Part { view, .. }| {
-            let present = view.entry(&peer.id).map(|it| &it.announcement);
-            present.or_else(|| view.last_announcement(&peer.id))
-        })?;
-        if listed.network_tag == peer.announcement().network_tag {
-            return Some(peer.clone());
-        }
-        Some(Peer::new(listed.clone()).in_state(peer.state(), peer.gone_since()))
-    }
-
-    /// Sends a snapshot of `whole` if one is due, or else a heartbeat with the node's own change.
-    /// All events that precede `whole` must have been sent, and no later one.
-    async fn send_state(&mut self, whole: &Arc<View>) -> Result<(), End> {
-        let parts = self.parts(whole)?;
-        let (outline, own) = (Some(Outline::of(whole, &parts)), &parts[0].view.own);
-        let has_changed = mem::replace(&mut self.own_seq, own.seq) != own.seq;
-        if self.outline != outline {
-            self.outline = outline;
-            self.push_snapshot(whole, &parts).await?;
+    /// Sends a snapshot of `view` if one is due, or else a heartbeat with the node's own change. All
+    /// events that precede `view` must have been sent, and no later one.
+    async fn send_state(&mut self, view: &Arc<View>) -> Result<(), End> {
+        let Access { node, view } = self.access(view)?;
+        let doubt = Some(node.doubt(&view).map(|it| it.state.as_str()));
+        let has_changed = mem::replace(&mut self.own_seq, view.own.seq) != view.own.seq;
+        if mem::replace(&mut self.doubt, doubt) != doubt {
+            self.push_snapshot(&node, &view).await?;
         } else if has_changed {
-            self.push_peer("changed", &Peer::new(own.clone())).await?;
+            self.push_peer("changed", &Peer::new(view.own.clone())).await?;
         }
-        self.recent = parts;
         self.end_run().await
     }
 
-    async fn push_snapshot(&mut self, whole: &Arc<View>, parts: &[Part]) -> Result<(), End> {
-        let Part { node, view } = &parts[0];
-        // Like `Status`, this also counts the peers whose tags the caller has not named.
-        let counted = node.part_for(self.caller, whole, |_| true).unwrap_or_else(|| view.clone());
-        let status = node.status_report(self.caller, &counted, whole).encode();
+    async fn push_snapshot(&mut self, node: &Responder, view: &View) -> Result<(), End> {
+        let status = node.status_report(self.caller, view).encode();
         self.push(&WatchItem::Status(&status).encode()).await?;
         self.push_peer("", &Peer::new(view.own.clone())).await?;
         if !view.entries.is_empty() {
@@ -269,28 +217,22 @@ impl Watcher<'_> {
             self.page.more = true;
             self.end_run().await?;
         }
-        for (nth, Part { view, .. }) in parts.iter().enumerate() {
-            for entry in &view.entries {
-                let is_sent =
-                    parts[..nth].iter().any(|it| it.view.entry(&entry.node_id()).is_some());
-                if !is_sent && !entry.is_held() {
-                    self.push_peer("", &view.peer(entry)).await?;
-                }
-            }
+        for entry in view.entries.iter().filter(|it| !it.is_held()) {
+            self.push_peer("", &view.peer(entry)).await?;
         }
-        for peer in self.gone(parts) {
+        for peer in self.gone(view) {
             self.push_peer("", &peer).await?;
         }
         Ok(())
     }
 
-    fn gone(&self, parts: &[Part]) -> Vec<Peer> {
+    fn gone(&self, view: &View) -> Vec<Peer> {
         let now = self.node.clock.now();
-        let all = parts.iter().flat_map(|it| stated(&it.view, now.mono));
-        let gone = all.filter(|it| !it.state.is_present()).take(MAX_GONE).map(|it| {
-            let since = UNIX_EPOCH + now.unix.saturating_sub(it.gone_for);
-            Peer::new(it.entry.announcement).in_state(it.state, Some(since))
-        });
+        let gone =
+            stated(view, now.mono).filter(|it| !it.state.is_present()).take(MAX_GONE).map(|it| {
+                let since = UNIX_EPOCH + now.unix.saturating_sub(it.gone_for);
+                Peer::new(it.entry.announcement).in_state(it.state, Some(since))
+            });
         gone.collect()
     }
 
@@ -321,38 +263,31 @@ impl Watcher<'_> {
 
     /// Sends the page, if the caller is still admitted. That ends the run, unless `more` is set.
     async fn end_run(&mut self) -> Result<(), End> {
-        self.current_parts()?;
+        self.check_access()?;
         let page = MetaResponse::Peers(mem::take(&mut self.page));
         send_page(self.pages, page).await.map_err(End::Failed)
     }
 
-    fn current_parts(&self) -> Result<Vec<Part>, End> {
-        let whole = self.node.view.borrow().clone();
-        self.parts(&whole)
+    fn check_access(&self) -> Result<(), End> {
+        let view = self.node.view.borrow().clone();
+        self.access(&view).map(drop)
     }
 
-    /// Authorizes the caller as for a list, and returns the parts of `whole` that it may see. The
-    /// first is that of its main secret.
-    fn parts(&self, whole: &Arc<View>) -> Result<Vec<Part>, End> {
-        let first = self.part(whole, self.request.proof.as_ref());
-        let others = self.request.more_proofs.iter().take(MAX_SECRETS);
-        let mut parts = vec![first.ok_or_else(|| End::Refused(not_a_member()))?];
-        for part in others.filter_map(|proof| self.part(whole, Some(proof))) {
-            if parts.iter().all(|it| !Arc::ptr_eq(&it.node, &part.node)) {
-                parts.push(part);
-            }
-        }
-        Ok(parts)
+    /// Authorizes the caller as for a list, by the first of its secrets that the node accepts.
+    fn access(&self, view: &Arc<View>) -> Result<Access, End> {
+        let others = self.request.more_proofs.iter().take(MAX_SECRETS).map(Some);
+        let mut proofs = std::iter::once(self.request.proof.as_ref()).chain(others);
+        proofs.find_map(|it| self.access_by(view, it)).ok_or_else(|| End::Refused(not_a_member()))
     }
 
-    fn part(&self, whole: &Arc<View>, proof: Option<&MembershipProof>) -> Option<Part> {
+    fn access_by(&self, whole: &Arc<View>, proof: Option<&MembershipProof>) -> Option<Access> {
         let node = self.networks.responder_for(&self.caller, proof)?;
         // The endpoint may be in several networks.
         if !node.view.same_channel(&self.node.view) || !node.admits(self.caller, proof.copied()) {
             return None;
         }
-        let view = node.part_for(self.caller, whole, |it| self.former.contains(&it))?;
+        let view = node.under_secret(self.caller, whole)?;
         let is_accepted = Arc::ptr_eq(&view, whole) || whole.accepts(node.network.tag());
-        is_accepted.then_some(Part { node, view })
+        is_accepted.then_some(Access { node, view })
     }
 }

@@ -3,9 +3,10 @@
 mod addresses;
 mod imports;
 mod requests;
+mod secrets;
 mod snapshot;
 mod sync_pages;
-mod topics;
+mod topic;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,9 +15,9 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, future::join_all};
+use futures::StreamExt;
 use id_core::{
-    KeyringHint, View,
+    KeyringHint, Role, Served, View,
     gossip::Notice,
     membership::{self, Checkpoints, DialReason, Entry, News, OwnFacts},
     overlay::{Core, Input, Output, Source},
@@ -34,12 +35,13 @@ use tokio::{
 use tracing::{info, warn};
 
 use self::{
-    requests::{Outcome, fetch_tags, if_admitted, probe, send_beacon, sync},
-    topics::{JoinedTopic, next_event},
+    requests::{Outcome, fetch_tags, probe, send_beacon, sync_if_admitted},
+    secrets::Secret,
+    topic::JoinedTopic,
 };
 pub(crate) use self::{
+    secrets::{Published, ServedSecrets},
     sync_pages::SyncPage,
-    topics::{Published, ServedSecrets},
 };
 use crate::{
     bootstrap,
@@ -58,6 +60,10 @@ use crate::{
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before the peers are first saved. Origin: a joining node has received the table by then.
 pub(crate) const FIRST_SAVE_DELAY: Duration = Duration::from_secs(5);
+
+/// The log target for messages about the node as a whole. It differs from this module's path, so
+/// that a log filter for the actor does not match these messages.
+const LOG_TARGET: &str = "id_discovery::runtime::instance";
 
 /// A request to the actor. The response channels signal completion.
 #[derive(Debug)]
@@ -121,9 +127,12 @@ pub(crate) struct Actor {
     pub(crate) facts: OwnFacts,
     /// The configured name.
     pub(crate) name: Option<String>,
-    pub(crate) topics: Vec<JoinedTopic>,
+    pub(crate) served: Served,
+    /// The resources of each served secret, in the same order.
+    pub(crate) secrets: Vec<Secret>,
+    pub(crate) topic: JoinedTopic,
     pub(crate) published: Published,
-    /// The template for the responders of all topics. It holds the fields that do not depend on the
+    /// The template for the responders of all secrets. It holds the fields that do not depend on the
     /// secret.
     pub(crate) responder: Responder,
     pub(crate) bootstrap: bootstrap::Config,
@@ -195,9 +204,7 @@ impl Actor {
         let mut addrs = self.context.own_addrs();
         loop {
             self.write_due().await;
-            for topic in self.topics.iter_mut().filter_map(|it| it.gossip.as_mut()) {
-                topic.send_queued().await;
-            }
+            self.topic.send_queued().await;
             let deadline =
                 tokio::time::Instant::from_std(self.context.clock.instant(self.deadline()));
             tokio::select! {
@@ -206,15 +213,15 @@ impl Actor {
                     Some(command) => self.on_command(command).await,
                     None => return None,
                 },
-                (tag, event) = next_event(&mut self.topics) => {
-                    self.on_topic(tag, event);
+                event = self.topic.next_event() => {
+                    self.on_topic(event);
                     self.on_queued().await;
                 }
                 Ok(()) = self.seeds.changed() => self.set_seeds(&self.seeds.borrow().clone()),
                 Some(page) = sources.pages.recv() => self.on_sync_page(page).await,
                 Some(request) = sources.operator_requests.recv(), if self.has_room_for_import() => match request {
                     Request::Import(import) => self.on_import(import),
-                    Request::Beacon { tag, signed, by } => self.step_in(tag, Input::Beacon { signed: &signed, by }),
+                    Request::Beacon { tag, signed, by } => self.step_under(tag, Input::Beacon { signed: &signed, by }),
                     Request::Forget(peer, done) => self.on_command(Command::Forget(peer, done)).await,
                 },
                 Some(request) = sources.subscriptions.recv() => {
@@ -254,8 +261,8 @@ impl Actor {
         self.perform_all(outputs);
     }
 
-    fn step_in(&mut self, tag: NetworkTag, input: Input<'_>) {
-        let outputs = self.core.handle_in(tag, input, self.context.clock.now());
+    fn step_under(&mut self, tag: NetworkTag, input: Input<'_>) {
+        let outputs = self.core.handle_under(tag, input, self.context.clock.now());
         self.perform_all(outputs);
     }
 
@@ -280,11 +287,7 @@ impl Actor {
                 self.write_due().await;
                 let _ = done.send(());
             }
-            // Send the notice in all topics, because the link in any one of them may be about to
-            // close.
-            Command::Notify(peer, notice) => {
-                self.command_all(|| TopicCommand::Notify(peer, notice.clone()))
-            }
+            Command::Notify(peer, notice) => self.topic.command(TopicCommand::Notify(peer, notice)),
             Command::Forget(peer, done) => {
                 let was_known = self.members().is_gone(&peer);
                 self.step(Input::Forget(peer));
@@ -329,44 +332,43 @@ impl Actor {
 
     /// Handles all queued gossip events, so that only one view is published for them.
     async fn on_queued(&mut self) {
-        let queued = self.topics.iter_mut().map(|it| (it.tag(), it.take_queued()));
-        for (tag, events) in queued.collect::<Vec<_>>() {
-            for (n, event) in (1..).zip(events) {
-                self.on_topic(tag, event);
-                yield_periodically(n).await;
-            }
+        for (n, event) in (1..).zip(self.topic.take_queued()) {
+            self.on_topic(event);
+            yield_periodically(n).await;
         }
     }
 
-    fn on_topic(&mut self, tag: NetworkTag, event: gossip::Event) {
+    fn on_topic(&mut self, event: gossip::Event) {
         match event {
-            gossip::Event::Gossip(event) => self.on_gossip(tag, event),
-            gossip::Event::Links(at, links) => self.step_in(tag, Input::Links(at, links)),
+            gossip::Event::Gossip(event) => self.on_gossip(event),
+            gossip::Event::Statement(tag, it) => self
+                .step_under(tag, Input::Gossip { message: &it.content, from: it.delivered_from }),
+            gossip::Event::Neighbourhood(it) => self.step(Input::Neighbourhood(it)),
+            gossip::Event::Outdated(peer) => self.step(Input::Outdated(peer)),
+            gossip::Event::Links(at, links) => self.step(Input::Links(at, links)),
             gossip::Event::LinkLost(peer) => {
                 log_silence(peer, true);
-                self.step_in(tag, Input::LinkLost(peer));
+                self.step(Input::LinkLost(peer));
             }
-            gossip::Event::Notice(peer, notice) => self.on_notice(tag, peer, notice),
+            gossip::Event::Notice(peer, notice) => self.on_notice(peer, notice),
             gossip::Event::LimitReached => {
                 self.step(Input::LimitReached(self.context.endpoint.id()))
             }
         }
     }
 
-    fn on_gossip(&mut self, tag: NetworkTag, event: GossipEvent) {
+    fn on_gossip(&mut self, event: GossipEvent) {
         match event {
             GossipEvent::NeighborUp(peer) => {
                 info!(event = "neighbour_up", peer = %peer, "neighbour up");
-                self.step_in(tag, Input::NeighbourUp(peer));
+                self.step(Input::NeighbourUp(peer));
             }
             GossipEvent::NeighborDown(peer) => {
                 info!(event = "neighbour_down", peer = %peer, "neighbour down");
-                self.step_in(tag, Input::NeighbourDown(peer));
+                self.step(Input::NeighbourDown(peer));
             }
-            GossipEvent::Received(message) => {
-                let (message, from) = (&message.content, message.delivered_from);
-                self.step_in(tag, Input::Gossip { message, from });
-            }
+            // Statements have their own event.
+            GossipEvent::Received(_) => {}
             GossipEvent::Lagged => self.step(Input::Lagged),
         }
     }
@@ -376,12 +378,12 @@ impl Actor {
             Ok(Outcome::Probed { tag, peer, route, from, answer }) => {
                 self.context.routes.dialled(peer, route);
                 from.into_iter().for_each(|addr| self.context.routes.reached_at(peer, addr));
-                self.step_in(tag, Input::Probed { peer, answer });
+                self.step_under(tag, Input::Probed { peer, answer });
             }
-            Ok(Outcome::Synced { tag, peer, route, end }) => {
+            Ok(Outcome::Synced { peer, route, end }) => {
                 // A failed sync reveals nothing about the route: the peer may have refused it.
                 route.into_iter().for_each(|route| self.context.routes.dialled(peer, Some(route)));
-                self.step_in(tag, Input::Synced { peer, end });
+                self.step(Input::Synced { peer, end });
             }
             Ok(Outcome::Reported) => {}
             Err(error) => warn!(%error, "a request's task failed"),
@@ -403,7 +405,9 @@ impl Actor {
             }
             Output::RequestTags(request) => {
                 let (inputs, access) = (self.input_sender.clone(), self.context.access.clone());
-                let client = self.dial_order(&request.source).swap_remove(0).0;
+                let secrets = self.dial_order(&request.source);
+                let shared = secrets.iter().find(|it| it.context.has_evidence(&request.source));
+                let client = shared.unwrap_or(&secrets[0]).client.clone();
                 self.tasks.spawn(tracked(fetch_tags(client, request, inputs, access)));
             }
             Output::Silence { peer, is_silent } => log_silence(peer, is_silent),
@@ -411,39 +415,35 @@ impl Actor {
                 let millis = length.as_millis() as u64;
                 info!(event = "stalled", millis, "this node was paused or overloaded");
             }
-            Output::In(tag, output) => self.perform_in(tag, output),
-            Output::Topics(plans) => self.set_topics(&plans),
-            Output::Disconnect(peer) => self.command_all(|| TopicCommand::Disconnect(peer)),
-            Output::GraftAll => self.command_all(|| TopicCommand::GraftAll),
-            Output::PollLinks(at) => self.command_all(|| TopicCommand::Poll(at)),
+            Output::Topic(output) => self.perform_in_topic(output),
+            Output::Serve(served) => self.serve(served),
+            Output::Disconnect(peer) => self.topic.command(TopicCommand::Disconnect(peer)),
+            Output::GraftAll => self.topic.command(TopicCommand::GraftAll),
+            Output::PollLinks(at) => self.topic.command(TopicCommand::Poll(at)),
             Output::Probe(addr) => {
                 let time = self.members().dial_timeout(&addr.id);
                 let time = time.map_or(PROBE_TIMEOUT, |time| time.min(PROBE_TIMEOUT));
                 let addr = self.context.routes.with_last_addr(addr);
                 let secrets = self.dial_order(&addr.id).into_iter();
-                let secrets = secrets.map(|(client, context)| (client.with_timeout(time), context));
+                let secrets =
+                    secrets.map(|it| (it.client.clone().with_timeout(time), it.context.clone()));
+                let secrets = secrets.collect();
                 let can_wait = self.members().is_dialled_for(&addr.id, DialReason::Unverified);
-                self.tasks.spawn(tracked(probe(secrets.collect(), addr, can_wait)));
+                self.tasks.spawn(tracked(probe(secrets, addr, can_wait)));
             }
             Output::Standby(is_on_standby) => self.set_standby(is_on_standby),
             Output::SendBeacon(addr, beacon) => {
-                let topic = self.topic(beacon.network_tag).unwrap_or(&self.topics[0]);
+                let client =
+                    self.secret(beacon.network_tag).unwrap_or(&self.secrets[0]).client.clone();
                 let addr = self.context.routes.with_last_addr(self.with_configured(addr));
                 let inputs = self.input_sender.clone();
-                self.tasks.spawn(tracked(send_beacon(topic.client.clone(), addr, beacon, inputs)));
+                self.tasks.spawn(tracked(send_beacon(client, addr, beacon, inputs)));
             }
             Output::SyncFrom(peer) => {
-                let (tag, reconciler) = self.members().reconciler(rand::random());
-                let topic = self.topic(tag).unwrap_or(&self.topics[0]);
-                let (client, context) = (topic.client.clone(), topic.context.clone());
-                let syncing = sync(
-                    client,
-                    (tag, context.access.clone()),
-                    peer,
-                    reconciler,
-                    self.page_sender.clone(),
-                );
-                self.tasks.spawn(tracked(if_admitted(context, peer, Box::pin(syncing))));
+                let (reconciler, pages) =
+                    (self.members().reconciler(rand::random()), self.page_sender.clone());
+                let secrets = self.secrets.iter().map(|it| it.context.clone()).collect();
+                self.tasks.spawn(tracked(sync_if_admitted(secrets, peer, reconciler, pages)));
             }
             Output::Learned { entry, is_new } => self.learned(&entry, is_new),
             Output::Forgotten { peer, reason } => {
@@ -457,15 +457,6 @@ impl Actor {
             // `finish_import` reports verdicts, and the core makes the connections.
             Output::Judged(_) | Output::Connect(_) => {}
         }
-    }
-
-    /// Returns the secrets with which to dial `peer`, in order. There is at least one.
-    fn dial_order(&self, peer: &PublicKey) -> Vec<(id_client::Client, Context)> {
-        let topics =
-            self.members().topics_to_dial(peer).into_iter().filter_map(|tag| self.topic(tag));
-        let mut topics: Vec<_> = topics.filter(|it| it.context.access.admits(peer)).collect();
-        topics.extend(topics.is_empty().then(|| &self.topics[0]));
-        topics.into_iter().map(|it| (it.client.clone(), it.context.clone())).collect()
     }
 
     fn learned(&self, entry: &Arc<Entry>, is_new: bool) {
@@ -486,9 +477,12 @@ impl Actor {
         }
     }
 
-    /// Records that the author of an announcement knows the id of the topic in which it was made.
+    /// Records that the author of a valid announcement has the topic id of the accepted secret whose
+    /// tag it has.
     pub(crate) fn note_listed(&self, peer: &id_proto::SignedAnnouncement) {
-        if let Some(JoinedTopic { context, .. }) = self.topic(peer.network_tag) {
+        let secret =
+            self.secret(peer.network_tag).filter(|_| self.served.rules.accepts(peer.network_tag));
+        if let Some(Secret { context, .. }) = secret {
             context.evidence.note_in_topic(peer.node_id, &context.network);
         }
     }
@@ -508,12 +502,12 @@ impl Actor {
         self.imports.shutdown().await;
         self.publish_view(self.context.clock.now().mono);
         self.save_last().await;
-        if self.members().is_isolated() {
-            join_all(self.topics.iter_mut().map(JoinedTopic::finish_join)).await;
+        if self.members().is_isolated() && self.context.role == Role::Member {
+            self.topic.finish_join().await;
         }
         self.step(Input::Leaving);
         self.write_due().await;
-        join_all(self.topics.drain(..).map(JoinedTopic::close)).await;
+        self.topic.close(self.context.role).await;
     }
 }
 
@@ -529,7 +523,7 @@ async fn yield_periodically(n: usize) {
 /// name for another node.
 pub(crate) fn warn_if_taken(configured: Option<&str>, announced: Option<&str>) {
     if let Some(name) = configured.filter(|_| announced.is_none()) {
-        warn!(target: topics::LOG_TARGET, event = "name_taken", name, "the roster reserves this name for another node");
+        warn!(target: LOG_TARGET, event = "name_taken", name, "the roster reserves this name for another node");
     }
 }
 

@@ -76,6 +76,8 @@ pub use id_client::local::{RuntimeFile, RuntimeFileError, as_created, default_da
 pub use id_core::keyring::SecretHistory;
 use id_proto::{NetworkTag, SignedAnnouncement};
 
+pub(crate) use self::peer_cache::SavedPeers;
+
 #[cfg(feature = "blobs")]
 pub(crate) use self::files::sync_dir;
 pub use self::hosts::hosts;
@@ -305,9 +307,11 @@ pub fn running_settings(data_dir: &Path) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// Returns the network tag of the saved peers.
+/// Returns the tag of the network that has saved the peers. Their own tags may be those of its
+/// earlier secrets.
 pub fn network_of_peers(data_dir: &Path) -> Option<NetworkTag> {
-    files::network_tag(&data_dir.join(PEERS))
+    let own = files::network_tag(&data_dir.join(PEERS))?;
+    Some(known::network_tag(&data_dir.join(KNOWN)).unwrap_or(own))
 }
 
 fn parse_seq(text: &[u8]) -> Option<u64> {

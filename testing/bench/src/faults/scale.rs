@@ -165,7 +165,7 @@ impl Case {
             (Self::Form300, _) => None,
             (Self::Slow300 | Self::Slow1000, Figure::FalseEvents) => Some(0.0),
             (Self::Slow300 | Self::Slow1000, Figure::Complete) => Some(5.0),
-            (Self::Slow300 | Self::Slow1000, Figure::Revocation) => Some(12.0),
+            (Self::Slow300 | Self::Slow1000, Figure::Revocation) => Some(4.0),
             (Self::Slow1000, Figure::CpuPerMember) => Some(0.8),
             (Self::Slow1000, Figure::BytesPerMember) => Some(1.0),
             (Self::Burst | Self::Starved, Figure::Rest) => Some(120.0),

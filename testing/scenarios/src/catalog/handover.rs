@@ -30,9 +30,9 @@ const LAG: Duration = Duration::from_secs(15);
 /// [`LAG`], and far above the command's duration on a loaded machine.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// The number of revocations in a series, and the maximum number of secrets that a node may serve
-/// at once during the series.
+/// at once during the series: two held ones, the one in use, and for an instant its successor.
 const N_REVOCATIONS: usize = 10;
-const MAX_SERVED: usize = 5;
+const MAX_SERVED: usize = 4;
 
 /// One run of `id-cli peers`.
 struct Call {
@@ -109,7 +109,7 @@ pub(super) fn lists_beside_laggard(world: &mut World) -> Result<Finding> {
     Ok(finding)
 }
 
-/// Checks that `secret status` names the laggard, which has never entered the new topic.
+/// Checks that `secret status` names the laggard, which has never received the new secret.
 fn expect_laggard(world: &World) -> Result<()> {
     let (status, id) = (world.document(OPERATOR, &["secret", "status"])?, world.id(LAGGARD)?);
     let mut nodes = status["nodes"].as_array().into_iter().flatten();
@@ -119,7 +119,7 @@ fn expect_laggard(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Lists the peers continuously, from before `change` until all members have left the old topic.
+/// Lists the peers continuously, from before `change` until all members have dropped the old secret.
 /// `change` must revoke the last host.
 fn read_during<T>(
     world: &mut World,
@@ -207,7 +207,7 @@ fn revoke(world: &World, host: usize) -> Result<Duration> {
 fn settle(world: &mut World, members: &[usize], start: SystemTime) -> Result<()> {
     for host in members {
         let has_moved = || Ok(matches!(n_served(world, *host)?[..], [_, .., 1]));
-        until(&format!("host {host} leaves the old topic"), has_moved)?;
+        until(&format!("host {host} drops the old secret"), has_moved)?;
     }
     await_one_network(world, members, &[])?;
     let ids = members.iter().map(|host| world.id(*host)).collect::<Result<Vec<_>>>()?;

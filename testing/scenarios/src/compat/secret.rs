@@ -1,12 +1,11 @@
-//! Secret rotation in a private network of mixed versions.
+//! A network of mixed versions that has a shared secret, adopts a roster, and revokes a node.
 
-use std::{fs, mem::discriminant, process::Command, time::Instant};
+use std::{fs, mem::discriminant, process::Command, thread, time::Instant};
 
 use anyhow::{Context, Result, ensure};
 use id_harness::{
-    forget_settings, poll,
+    forget_settings,
     project::{Binaries, capture},
-    swarm::REST,
     tables,
 };
 use serde_json::Value;
@@ -14,24 +13,29 @@ use serde_json::Value;
 use super::{
     network::{LIMIT, Mixed, Side},
     release::Release,
+    revocation,
 };
 
 const SECRET: &str = "correct horse battery staple";
 
-/// Lets an operator of each version rotate the secret, and then revoke a node.
+/// Lets an operator of each version revoke a node.
 pub(super) fn check(release: &Release, todays: &Binaries) -> Result<()> {
     let sides = Side::both(release, todays);
-    for leader in sides {
+    let check = |leader| {
         let mut mixed = Mixed::new(sides)?;
-        rotate(&mut mixed, leader).with_context(|| format!("rotation by {}", leader.name))?;
-        revoke(&mixed, leader).with_context(|| format!("revocation by {}", leader.name))?;
-        mixed.swarm.stop()?;
-    }
-    Ok(())
+        form(&mut mixed, leader)?;
+        cli(&mixed, leader, 0, &["members", "adopt", "--yes"])?;
+        revocation::revoke(&mixed, leader, 0, mixed.swarm.nodes().len() - 1)?;
+        mixed.swarm.stop()
+    };
+    thread::scope(|scope| {
+        let checks = sides.map(|leader| scope.spawn(move || check(leader)));
+        checks.into_iter().try_for_each(|it| it.join().expect("the check has panicked"))
+    })
 }
 
-/// Checks that a node of each version adopts the new secret, and stays listed.
-fn rotate(mixed: &mut Mixed<'_>, leader: Side<'_>) -> Result<()> {
+/// Starts an operator, a node of each version that trusts it, and a node to revoke.
+fn form(mixed: &mut Mixed<'_>, leader: Side<'_>) -> Result<()> {
     let secret = mixed.swarm.dir().join("secret");
     fs::write(&secret, SECRET)?;
     let secret = secret.to_str().context("path is not UTF-8")?.to_owned();
@@ -39,8 +43,12 @@ fn rotate(mixed: &mut Mixed<'_>, leader: Side<'_>) -> Result<()> {
 
     mixed.start(leader, 0)?;
     let status = |side: Side<'_>| {
-        let shown =
-            run(mixed, Side { binaries: side.binaries, ..leader }, 0, &["status", "--json"])?;
+        let shown = capture(&mut command(
+            mixed,
+            side,
+            &leader.node_name(0),
+            &["secret", "status", "--json"],
+        ))?;
         anyhow::Ok(serde_json::from_str::<Value>(&shown)?)
     };
     let (then, now) = (status(mixed.sides[0])?, status(mixed.sides[1])?);
@@ -50,41 +58,8 @@ fn rotate(mixed: &mut Mixed<'_>, leader: Side<'_>) -> Result<()> {
     for side in mixed.sides {
         mixed.start(Side { flags: &flags, ..side }, 1)?;
     }
-    // This node will be revoked.
     mixed.start(Side { flags: &flags, ..leader }, 2)?;
-    await_full_tables(mixed).context("before the rotation")?;
-
-    let step = |mixed: &Mixed<'_>, args: &[&str]| run(mixed, leader, 0, args);
-    step(mixed, &["add"])?;
-    step(mixed, &["use"])?;
-    let new_secret = step(mixed, &["show"])?;
-    ensure!(new_secret.trim() != SECRET, "the old secret is still in use");
-    let adopted = poll(Instant::now() + LIMIT, REST, || {
-        let shown = mixed.sides.iter().map(|side| run(mixed, *side, 1, &["show"]));
-        let shown = shown.collect::<Result<Vec<_>>>()?;
-        Ok(shown.iter().all(|secret| *secret == new_secret).then_some(()))
-    })?;
-    adopted.context("a node did not adopt the new secret")?;
-    await_full_tables(mixed).context("while two secrets are accepted")?;
-    step(mixed, &["remove", "--yes"])?;
-    await_full_tables(mixed).context("after the rotation")?;
-    println!("  a secret rotation by {} reaches both versions", leader.name);
-    Ok(())
-}
-
-/// Adopts a roster and revokes the last node, and checks that both versions get the new secret.
-fn revoke(mixed: &Mixed<'_>, leader: Side<'_>) -> Result<()> {
-    let before = run(mixed, leader, 0, &["show"])?;
-    let revoked = mixed.swarm.nodes().last().context("no node")?.id.clone();
-    cli(mixed, leader, 0, &["members", "adopt", "--yes"])?;
-    cli(mixed, leader, 0, &["revoke", &revoked])?;
-    let after = run(mixed, leader, 0, &["show"])?;
-    ensure!(after != before, "the revocation has kept the secret");
-    for side in mixed.sides {
-        ensure!(run(mixed, side, 1, &["show"])? == after, "{} lacks the new secret", side.name);
-    }
-    println!("  a revocation by {} reaches both versions", leader.name);
-    Ok(())
+    await_full_tables(mixed)
 }
 
 /// Returns whether `now` has every field of `then`, with the same JSON type.
@@ -105,15 +80,15 @@ pub(super) fn await_full_tables(mixed: &mut Mixed<'_>) -> Result<()> {
     since.map(drop).context("the nodes do not all list each other")
 }
 
-/// Runs `id-cli secret` of `side` on the data directory of that side's node `number`.
-fn run(mixed: &Mixed<'_>, side: Side<'_>, number: u16, args: &[&str]) -> Result<String> {
-    cli(mixed, side, number, &[&["secret"], args].concat())
-}
-
 /// Runs `id-cli` of `side` on the data directory of that side's node `number`.
 pub(super) fn cli(mixed: &Mixed<'_>, side: Side<'_>, number: u16, args: &[&str]) -> Result<String> {
+    capture(&mut command(mixed, side, &side.node_name(number), args))
+}
+
+/// Returns a command for `id-cli` of `side`, on the data directory of the node with this name.
+pub(super) fn command(mixed: &Mixed<'_>, side: Side<'_>, node: &str, args: &[&str]) -> Command {
     let mut command = Command::new(&side.binaries.cli);
     forget_settings(&mut command);
-    let data_dir = mixed.swarm.dir().join(side.node_name(number));
-    capture(command.args(args).arg("--data-dir").arg(data_dir))
+    command.args(args).arg("--data-dir").arg(mixed.swarm.dir().join(node));
+    command
 }

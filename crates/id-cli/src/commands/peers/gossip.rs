@@ -69,7 +69,6 @@ impl Search<'_> {
             // The list came from gossip, so it is complete even if no node responded to a query.
             _ => Verdict::Complete,
         };
-        let n_omitted = first.as_ref().map_or(0, |(node, _)| node.n_omitted());
         let mut document =
             Document::of_gossip(header, &entries, stopped_by, &settings.limits, wait.elapsed());
         // The listener joined after earlier departures were broadcast, so query a node for them.
@@ -83,7 +82,6 @@ impl Search<'_> {
         }
         document.set_states(&absence.unwrap_or_default());
         document.choose_ips(&BTreeMap::new());
-        document.set_omitted(n_omitted);
         document.apply_verdict(&verdict);
         let found = entries.into_iter().map(|entry| entry.announcement).collect();
         Ok(Outcome { found, silence: self.silence, ..Outcome::new(document, stopped_by, verdict) })

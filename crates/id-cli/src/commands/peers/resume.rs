@@ -34,6 +34,8 @@ pub(super) struct Frame {
     pub(super) seeds: BTreeSet<PublicKey>,
     pub(super) max_peers: usize,
     pub(super) network_tag: NetworkTag,
+    /// Whether the network has a secret. Its announcements may then have the tags of earlier ones.
+    pub(super) is_private: bool,
 }
 
 /// The first line.

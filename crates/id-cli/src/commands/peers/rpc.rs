@@ -59,7 +59,7 @@ impl Search<'_> {
         if !is_interrupted {
             self.follow(&mut crawl, &mut journal).await?;
         }
-        let (mut report, Appraisal { verdict, n_omitted, states }) = crawl.conclude().await;
+        let (mut report, Appraisal { verdict, states }) = crawl.conclude().await;
         let now = SystemTime::now();
         // Don't wait long: a peer that misses the close drops the connection after its idle
         // timeout.
@@ -85,7 +85,6 @@ impl Search<'_> {
                 (document.crawl.complete, document.crawl.stopped_by) = (false, Some(reason));
             }
         }
-        document.set_omitted(n_omitted);
         document.apply_verdict(&verdict);
         if self.settings.check {
             document.agreement = Some(report.agreement());

@@ -46,7 +46,6 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &OutputSettings) -> Ex
     let warnings = joining
         .into_iter()
         .chain(stopped)
-        .chain(omitted_members(document.summary.omitted))
         .chain(rejections(&document.summary))
         .chain(sole_source_warnings(document));
     let warnings =
@@ -299,15 +298,6 @@ fn rejections(summary: &Counts) -> Option<String> {
         .filter_map(|reason| summary.rejected.get(*reason).map(|n| format!("{n} {reason}")));
     let faults: Vec<String> = faults.collect();
     (!faults.is_empty()).then(|| format!("rejected announcements: {}", faults.join(", ")))
-}
-
-fn omitted_members(n: Option<u64>) -> Option<String> {
-    n.map(|n| {
-        format!(
-            "the list omits members that lack this secret ({n}); `id-cli secret status` on a member \
-             names them"
-        )
-    })
 }
 
 fn omitted_edges_warning(document: &Document) -> Option<String> {

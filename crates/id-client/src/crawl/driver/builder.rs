@@ -197,7 +197,7 @@ impl Crawler {
         let reporters = self.call.iter().flat_map(|it| &it.seeds).take(MAX_CHECKED_SEEDS);
         let reports = reporters.map(|seed| (seed.id, None)).collect();
         let state = CrawlState::new(self.seeds, self.limits, tag, self.own_id);
-        let state = state.network_tags(self.network.tags());
+        let state = state.network(&self.network);
         let mut state = state.address_policy(policy).keep_answers(self.max_named);
         state.paths = self.paths;
         if checks_routes {

@@ -12,7 +12,7 @@ use crate::{
         past::{Answer, Named, Past, Recording, Use},
         state::{CrawlState, OWN_NUMBER},
     },
-    entry::{Candidate, Claims, Validator},
+    entry::{Candidate, Claims},
 };
 
 impl CrawlState {
@@ -130,7 +130,7 @@ impl CrawlState {
         }
         // Expiry does not apply to cached entries, but a future timestamp is still rejected.
         let heard = now_unix_secs.min(announcement.timestamp_secs);
-        let validator = Validator { network_tags: self.network_tags.clone(), now_unix_secs: heard };
+        let validator = self.revalidator(heard);
         let accepted = validator.admit(Ok(&item(announcement, claims)));
         accepted
             .and_then(|entry| self.accept(from, Candidate::Unchecked(entry)))

@@ -26,7 +26,12 @@ impl CrawlState {
     /// Selects the entries of `page` to verify, possibly on another thread, before
     /// [`CrawlState::on_checked_page`]. These are the announcements not yet held, as far as there
     /// is room for new peers.
-    pub(crate) fn look_at(&self, page: PeersPage, now_unix_secs: u64) -> UncheckedPage {
+    pub(crate) fn look_at(
+        &self,
+        from: &PublicKey,
+        page: PeersPage,
+        now_unix_secs: u64,
+    ) -> UncheckedPage {
         let room = self.limits.max_peers.get().saturating_sub(self.peers.len());
         let is_news = |item: Result<&[u8], DecodeError>| {
             let entry = item.and_then(SealedEntry::decode);
@@ -34,7 +39,7 @@ impl CrawlState {
         };
         let news = page.items().enumerate().filter(|(_, item)| is_news(item.clone()));
         let news = news.map(|(nth, _)| nth).take(room).collect();
-        UncheckedPage::new(page, self.validator(now_unix_secs), news)
+        UncheckedPage::new(page, self.validator(from, now_unix_secs), news)
     }
 
     /// Processes a page from `from`.
@@ -67,7 +72,7 @@ impl CrawlState {
         now_unix_secs: u64,
         mut checked: impl FnMut(usize) -> Option<VerifiedEntry>,
     ) -> Vec<CrawlEvent> {
-        let validator = self.validator(now_unix_secs);
+        let validator = self.validator(&from, now_unix_secs);
         let mut events = Vec::new();
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.is_asking()) {
             peer.told();
@@ -87,8 +92,18 @@ impl CrawlState {
         events
     }
 
-    pub(super) fn validator(&self, now_unix_secs: u64) -> Validator {
-        Validator { network_tags: self.network_tags.clone(), now_unix_secs }
+    /// Returns the validator for the entries that `from` sends.
+    fn validator(&self, from: &PublicKey, now_unix_secs: u64) -> Validator {
+        let network_tags = (!self.vouching.contains(from)).then(|| self.network_tags.clone());
+        Validator { network_tags, now_unix_secs }
+    }
+
+    /// Returns the validator for entries that this crawl or an earlier one has accepted before.
+    pub(super) fn revalidator(&self, now_unix_secs: u64) -> Validator {
+        Validator {
+            network_tags: (!self.is_private).then(|| self.network_tags.clone()),
+            now_unix_secs,
+        }
     }
 
     fn process_item(

@@ -70,7 +70,7 @@ impl CrawlState {
         };
         peer.told();
         peer.keep_time(now_unix_secs);
-        let validator = self.validator(now_unix_secs);
+        let validator = self.revalidator(now_unix_secs);
         for (announcement, claims) in entries.iter() {
             let id = announcement.node_id;
             let ended = match (validator.check(announcement), self.peers.get(&id)) {

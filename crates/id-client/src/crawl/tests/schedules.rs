@@ -127,7 +127,9 @@ impl<'a> Play<'a> {
                 let pages = self.pages(ask.peer.id).into_iter().take(n_pages);
                 let pages = pages.map(|page| match self.when {
                     When::InTurn => Page::AsItIs(page),
-                    When::Ahead => Page::Checked(self.state.look_at(page, now()).check()),
+                    When::Ahead => {
+                        Page::Checked(self.state.look_at(&ask.peer.id, page, now()).check())
+                    }
                 });
                 self.asking.push((ask.peer.id, pages.collect(), outcome));
             }

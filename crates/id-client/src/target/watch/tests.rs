@@ -215,8 +215,8 @@ fn unlisted_peer_is_lost_only_by_a_whole_list() {
     let stays = [(1, PeerState::Here)];
     assert_eq!(after_restart(&stays, joining().into()), [""; 0]);
     assert_eq!(after_restart(&stays, Verdict::Complete.into()), ["2 lost lost"]);
-    let omitting = Reading { n_omitted: 1, ..Verdict::Complete.into() };
-    assert_eq!(after_restart(&stays, omitting), ["2 lost out_of_reach"]);
+    let isolated = Verdict::Doubtful(crate::StandingState::Isolated.because("no neighbour"));
+    assert_eq!(after_restart(&stays, isolated.into()), ["2 lost out_of_reach"]);
 }
 
 #[test]

@@ -98,8 +98,8 @@ impl Tracker {
 
     /// Reports the peers of which the node has no record any more.
     fn drop_unlisted(&mut self, listed: &BTreeMap<PublicKey, Peer>, reading: &Reading) {
-        // Only a list that omits nothing shows that they have failed.
-        let is_whole = reading.verdict.is_complete() && reading.n_omitted == 0;
+        // Only a complete list shows that they have failed.
+        let is_whole = reading.verdict.is_complete();
         let state = if is_whole { PeerState::Lost } else { PeerState::OutOfReach };
         for (_, peer) in self.present.extract_if(.., |id, _| !listed.contains_key(id)) {
             self.queue.push_back(WatchEvent::Peer(PeerEvent::Lost(peer.in_state(state, None))));
@@ -192,7 +192,6 @@ fn list(
     gone: BTreeMap<PublicKey, Peer>,
     reading: &Reading,
 ) -> PeerList {
-    let (verdict, n_omitted) = (reading.verdict.clone(), reading.n_omitted);
     let (peers, gone) = (present.values().cloned().collect(), gone.into_values().collect());
-    PeerList { peers, gone, verdict, n_omitted }
+    PeerList { peers, gone, verdict: reading.verdict.clone(), n_omitted: 0 }
 }

@@ -31,7 +31,7 @@ impl Mesh {
 
     pub(super) fn skip_needless_refill(&mut self) {
         let is_worthwhile = self.refill.is_worthwhile(self.neighbours.len(), self.now);
-        if self.policy.is_in_handover || self.policy.is_large && !is_worthwhile {
+        if self.policy.is_resuming || self.policy.is_large && !is_worthwhile {
             self.withdraw_request();
         }
     }

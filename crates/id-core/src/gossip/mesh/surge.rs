@@ -12,9 +12,9 @@ use super::{InboundFrame, Mesh, Output, Timer, batch::Item, wire};
 const REFUTATION_WINDOW: Duration = Duration::from_secs(5);
 
 impl Mesh {
-    /// Returns whether all nodes are entering this topic together.
-    pub fn is_in_handover(&self) -> bool {
-        self.policy.is_in_handover
+    /// Returns whether all nodes may be restarting together.
+    pub fn is_resuming(&self) -> bool {
+        self.policy.is_resuming
     }
 
     /// Handles a received frame. `is_newcomer` is whether the frame is a membership broadcast whose
@@ -24,8 +24,7 @@ impl Mesh {
             return self.on_frame(peer, frame);
         };
         self.note_statement(is_announcement);
-        let can_wait = is_newcomer || self.policy.is_filling && self.now >= self.urgent_until;
-        match can_wait && self.policy.is_surging() {
+        match is_newcomer && self.policy.is_surging() {
             true => self.flood(peer, frame),
             false => self.on_frame(peer, frame),
         }

@@ -217,9 +217,8 @@ fn large(n: u8, is_surging: bool, pinned: Vec<PublicKey>) -> Mesh {
     let mut mesh = hub(n);
     let batch_time = if is_surging { BATCH_TIME } else { Duration::ZERO };
     mesh.input(Input::Policy(MeshPolicy {
-        is_filling: false,
         is_large: true,
-        is_in_handover: false,
+        is_resuming: false,
         batch_time,
         pinned,
     }));
@@ -273,21 +272,6 @@ fn refutation_is_not_batched() {
     let (outputs, content) =
         (batching().frame(peer(1), &gossip(b"\0alive")), blake3::hash(b"\0alive"));
     assert_eq!(receivers(&outputs, |it| wire::message_id(it) == Some(content.into())).len(), 4);
-}
-
-#[test]
-fn filling_topic_batches_announcements_unless_one_may_be_a_refutation() {
-    let mut mesh = large(5, true, Vec::new());
-    mesh.input(Input::Policy(MeshPolicy { is_filling: true, ..mesh.policy.clone() }));
-    let n_sent = |mesh: &mut Mesh, content: &[u8], of: &[u8]| {
-        let outputs = mesh.frame(peer(1), &gossip(content));
-        receivers(&outputs, |it| wire::message_id(it) == Some(blake3::hash(of).into())).len()
-    };
-    assert_eq!(n_sent(&mut mesh, CONTENT, CONTENT), 0);
-    assert_eq!(n_sent(&mut mesh, b"\x02suspect", CONTENT), 4, "it may have overtaken this");
-    assert_eq!(n_sent(&mut mesh, b"\0alive", b"\0alive"), 4);
-    mesh.now += Duration::from_secs(5);
-    assert_eq!(n_sent(&mut mesh, b"\0periodic", b"\0periodic"), 0);
 }
 
 #[test]

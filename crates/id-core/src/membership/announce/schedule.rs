@@ -72,8 +72,13 @@ impl AnnounceSchedule {
 
     /// Sends a change within the higher rate limit of private networks.
     pub(in crate::membership) fn expedite(&mut self, now: Now) {
-        let wait = CHANGE_DEBOUNCE.max(self.expedited.next_in(EXPEDITED_RATE, now.mono));
-        self.expedited_at.get_or_insert(now.mono + wait);
+        self.expedite_after(CHANGE_DEBOUNCE, now);
+    }
+
+    /// Like [`Self::expedite`], after at least `delay`.
+    pub(in crate::membership) fn expedite_after(&mut self, delay: Duration, now: Now) {
+        let at = now.mono + delay.max(self.expedited.next_in(EXPEDITED_RATE, now.mono));
+        self.expedited_at = Some(self.expedited_at.map_or(at, |wanted| wanted.min(at)));
     }
 
     /// Schedules a refutation. One announcement refutes all earlier suspicions, and peers that

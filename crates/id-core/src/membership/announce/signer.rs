@@ -10,23 +10,13 @@ use id_proto::{
 use super::OwnFacts;
 use crate::{failure_detector::FailureTimeout, membership::Now};
 
-/// The contents of the next announcement that depend on its topic.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct TopicFields {
-    pub(super) tag: NetworkTag,
-    /// The version of the network's keyring that this node holds.
-    pub(super) keyring: Option<u64>,
-    /// `None` without gossip.
-    pub(super) watchers: Option<Watchers>,
-}
-
 /// Clamps an interval to the range that the protocol allows.
 pub(super) fn clamp_interval(interval: Duration) -> Duration {
     let (min, max) = limits::INTERVAL_SECS.into_inner();
     interval.clamp(Duration::from_secs(min.into()), Duration::from_secs(max.into()))
 }
 
-/// The key, and the contents of the next announcement that all topics share.
+/// The key, and the contents of the next announcement.
 #[derive(Debug)]
 pub(super) struct Signer {
     pub(super) key: SecretKey,
@@ -34,19 +24,23 @@ pub(super) struct Signer {
     pub(super) facts: OwnFacts,
     pub(super) tags: Tags,
     pub(super) timeout: FailureTimeout,
+    /// The version of the network's keyring that this node holds.
+    pub(super) keyring: Option<u64>,
+    /// `None` without gossip.
+    pub(super) watchers: Option<Watchers>,
 }
 
 impl Signer {
     /// Signs an announcement. Omits addresses that do not fit or that the protocol cannot encode.
     pub(super) fn sign(
         &self,
-        fields: TopicFields,
+        tag: NetworkTag,
         interval: Duration,
         seq: u64,
         now: Now,
     ) -> SignedAnnouncement {
         let interval = clamp_interval(interval);
-        let (Self { tags, key, .. }, TopicFields { tag, keyring, watchers }) = (self, fields);
+        let Self { ref tags, ref key, keyring, watchers, .. } = *self;
         let extensions =
             Extensions { tags, keyring, failure_timeout: self.timeout.get(), watchers };
         let sign = |it| SignedAnnouncement::sign_with(it, extensions, key);

@@ -28,7 +28,7 @@ impl Membership {
         // A denied peer, or one that answers with another id, counts as being in another network.
         let answer = answer.map_err(DialEnd::Failed).and_then(|answer| {
             let (id, claimed) = (answer.claimed().node_id, answer.claimed().network_tag);
-            let is_ours = id == peer && claimed == tag && self.admits_in(tag, &id);
+            let is_ours = id == peer && claimed == tag && self.rules.admits_under(tag, &id);
             is_ours.then_some(answer).ok_or(DialEnd::OtherNetwork)
         });
         self.note_network(peer, answer.as_ref().err().copied());
@@ -48,14 +48,18 @@ impl Membership {
                     && may_vanish_together(self.is_private(), self.table.len())
                     && self.table.contains(&peer)
                     && !self.configured.contains(&peer);
-                let is_stale = self.table.get(&peer).is_some_and(|it| self.is_stale(it, now.mono));
+                let is_stale = self.table.get(&peer).is_some_and(|it| it.is_stale(now.mono));
+                let is_refused = end.result() == Err(FailKind::NotMember) && self.is_private();
                 if is_gone
+                    || is_refused && self.outdated.applies(now.mono)
                     || is_stale
                         && !self.is_isolated()
                         && dial.is_probe()
                         && dial.reasons[0] != DialReason::Challenged
                 {
                     self.remove(peer, Removal::ProbeFailed, now);
+                } else if is_refused && dial.reasons.contains(&DialReason::Challenged) {
+                    self.on_challenge_refused(peer, now);
                 }
                 return;
             }

@@ -132,12 +132,11 @@ impl Liveness {
     fn withdraw(&mut self, peer: PublicKey, by: PublicKey, cx: &mut Situation<'_>) {
         if self.suspicions.retract(&peer, &by, cx.now) {
             self.on_alive(peer, cx.now, cx.table, cx.budgets, cx.now);
-            cx.decisions.push(Decision::Refute(peer));
+            cx.decisions.push(Decision::Acquit(peer));
         }
     }
 
-    /// Judges another node's recall of a third. `is_judged` is whether statements about the peer
-    /// count in the recall's topic.
+    /// Judges another node's recall of a third.
     ///
     /// A neighbour recalls a peer that it has removed. This node only challenges the peer, and the
     /// peer's response to the recall ends that challenge.
@@ -146,12 +145,11 @@ impl Liveness {
         Recall { by, peer, known_seq }: Recall,
         signed: UnverifiedRetraction,
         from: PublicKey,
-        is_judged: bool,
+
         cx: &mut Situation<'_>,
     ) -> Result<(), Refusal> {
         let held = cx.table.get(&peer).filter(|_| !self.suspicions.is_suspect(&peer));
-        let is_disputed =
-            by == from && is_judged && held.is_some_and(|it| it.announcement.seq == known_seq);
+        let is_disputed = by == from && held.is_some_and(|it| it.announcement.seq == known_seq);
         let is_challenged = self.is_challenged(&peer);
         if !(is_disputed || is_challenged && cx.is_large) {
             return Err(Refusal::NotNewer);

@@ -126,13 +126,6 @@ impl Record {
             && self.redial.is_none()
     }
 
-    /// Returns the record for a reader that may not see its entry. The wait remains, and so does the
-    /// suspicion, since the reader may get the peer's announcement under another secret.
-    pub(super) fn concealed(&self) -> Self {
-        let blank = Self::new(RecordState::Unknown, self.entry.clone());
-        Self { doubted_at: self.doubted_at, wait: self.wait, ..blank }
-    }
-
     pub(in crate::membership) fn state(&self) -> RecordState {
         self.state
     }

@@ -66,14 +66,6 @@ impl Records {
         }
     }
 
-    /// Hides the peers whose entries `is_shown` rejects, in a view's copy of the records.
-    pub(in crate::membership) fn conceal(self: &mut Arc<Self>, is_shown: impl Fn(&Entry) -> bool) {
-        let hidden = self.map.iter().filter(|(_, it)| !is_shown(it.entry()));
-        for (peer, record) in hidden.map(|(peer, it)| (*peer, it.concealed())).collect::<Vec<_>>() {
-            Arc::make_mut(self).store(peer, record);
-        }
-    }
-
     pub(in crate::membership) fn get(&self, peer: &PublicKey) -> Option<&Record> {
         self.map.get(peer)
     }

@@ -11,7 +11,7 @@ use crate::timings::RECONNECT;
 /// How long a peer is awaited. Origin: a dial times out after the same time.
 pub(in crate::membership) const REUNION_TIME: Duration = Duration::from_secs(10);
 /// How long a peer is awaited if a neighbour still lists it, with an announcement that is too old
-/// to accept, or may list it under a removed secret. Origin: this is the guaranteed time for detecting a
+/// to accept. Origin: this is the guaranteed time for detecting a
 /// failure, within which that neighbour has heard or removed the peer.
 pub(super) const DISPUTED_REUNION_TIME: Duration = Duration::from_secs(30);
 
@@ -27,8 +27,6 @@ pub(super) struct Wait {
 /// What a neighbour's table shows about an awaited peer that it lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::membership) enum Testimony {
-    /// The neighbour may list the peer under a removed secret.
-    MayLag,
     /// The neighbour does not reach the peer, but this node may.
     Unreached,
     /// The peer is gone.
@@ -59,7 +57,7 @@ impl Wait {
         let usual = (self.since + REUNION_TIME).min(self.until);
         let until = match testimony {
             _ if self.is_mentioned || !self.is_running(now) => self.until,
-            Testimony::MayLag => self.since + DISPUTED_REUNION_TIME,
+
             Testimony::Unreached => usual,
             // This node's own dials, and the recall of a missed leave, get a few round trips.
             Testimony::Gone => (now + RECONNECT.join_grace).min(usual),
@@ -74,15 +72,13 @@ mod tests {
 
     #[test]
     fn testimony_moves_the_end_of_a_running_wait() {
-        use Testimony::{Gone, MayLag, Unreached};
+        use Testimony::{Gone, Unreached};
         let secs = Duration::from_secs;
         for (is_mentioned, testimonies, millis) in [
             (false, &[][..], 15_000),
             (false, &[(6, Gone), (7, Gone)], 7_500),
             (false, &[(6, Unreached)], 15_000),
-            (false, &[(6, MayLag)], 35_000),
-            (false, &[(6, MayLag), (8, Unreached)], 15_000),
-            (false, &[(20, MayLag)], 15_000),
+            (false, &[(20, Gone)], 15_000),
             (true, &[(6, Gone)], 35_000),
         ] {
             let wait = Wait::new(secs(5));

@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, time::Duration};
 use id_proto::{IdPrefix, SignedAnnouncement, iroh_base::PublicKey};
 
 use super::{Evidence, Peers, REUNION_TIME, wait::Testimony};
-use crate::membership::{Entry, Table};
+use crate::membership::Table;
 
 impl Peers {
     /// Returns whether this node can be a witness, if its last pause or isolation ended at
@@ -53,21 +53,6 @@ impl Peers {
                     self.hurry_recalls(is_large, now);
                 }
             }
-        }
-        has_changed
-    }
-
-    /// Records that a neighbour may list peers under a removed secret, such as those whose last
-    /// entry `lags`. Returns whether a wait has changed.
-    pub(in crate::membership) fn on_partial_table(
-        &mut self,
-        lags: impl Fn(&Entry) -> bool,
-        now: Duration,
-    ) -> bool {
-        let lagging = self.awaited(now).filter(|it| self.last_entry(it).is_some_and(&lags));
-        let mut has_changed = false;
-        for peer in lagging.copied().collect::<Vec<_>>() {
-            has_changed |= self.move_wait(&peer, Evidence::Testimony(Testimony::MayLag), now);
         }
         has_changed
     }

@@ -80,10 +80,10 @@ pub struct TableStatus {
     coverage: Coverage,
 }
 
-/// What it means that a peer is missing from a node's table in one topic. Append only.
+/// What it means that a peer is missing from a node's table. Append only.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Coverage {
-    /// The node may list the peer under another secret.
+    /// Nothing; the node has not said.
     #[default]
     Partial,
     /// The node has had a fault itself, or the network is public.
@@ -132,8 +132,6 @@ struct Comparison {
     is_stranger: bool,
     /// Whether the sync is due early, because the neighbour had more entries.
     is_early: bool,
-    /// Whether the neighbour has entered the topic of a new secret, and has not matched since.
-    is_catching_up: bool,
 }
 
 impl Comparison {
@@ -229,9 +227,7 @@ impl Digests {
         let n = self.own.n_entries;
         self.links.iter().filter_map(move |(peer, link)| {
             let (due, n_theirs) = (link.due(n)?, link.theirs.map_or(0, |it| it.n_entries));
-            if link.is_catching_up && !link.has_matched && n_theirs < n && link.theirs.is_some() {
-                return None;
-            }
+
             if n as usize <= LARGE + 1 || n_theirs > n + n / URGENT_SURPLUS_DIVISOR + LARGE as u32 {
                 return Some((due, *peer));
             }
@@ -243,18 +239,6 @@ impl Digests {
         })
     }
 
-    /// Records that a neighbour has just entered the topic. It probably lacks more entries than it
-    /// can supply, and may be slow, so this node does not sync from it until it has caught up.
-    pub(super) fn await_catch_up(&mut self, peer: PublicKey) {
-        self.links.entry(peer).or_default().is_catching_up = true;
-    }
-
-    /// Returns whether all neighbours that have sent a digest hold more announcements than this node.
-    pub(super) fn is_behind(&self) -> bool {
-        let fewest = self.links.values().filter_map(|link| Some(link.theirs?.n_entries)).min();
-        fewest.is_some_and(|n| n > self.own.n_entries)
-    }
-
     /// Returns whether a sync from this neighbour waits for its first digest.
     pub(super) fn is_expected(&self, peer: &PublicKey) -> bool {
         self.links.get(peer).is_some_and(|link| link.is_stranger)
@@ -263,11 +247,6 @@ impl Digests {
     /// Returns whether the peer says that it is recovering, if it has sent a digest on this link.
     pub(super) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
         self.links.get(peer).filter(|link| link.theirs.is_some()).map(|link| link.is_recovering)
-    }
-
-    /// Returns whether a neighbour may list peers that its table in this topic omits.
-    pub(super) fn has_partial(&self) -> bool {
-        self.links.values().any(|link| link.coverage == Some(Coverage::Partial))
     }
 
     /// Returns the size of each neighbour's table that is whole, and that this node has read or

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use id_proto::{NetworkTag, iroh_base::PublicKey};
+use id_proto::iroh_base::PublicKey;
 
 use super::{SMALL_TABLE, Syncs};
 use crate::membership::{Refusal, SyncEnd, Verdict};
@@ -15,7 +15,6 @@ pub(super) const MAX_WASTED: usize = 4096;
 /// The current or last sync.
 #[derive(Debug)]
 pub(super) struct Sync {
-    pub(super) topic: NetworkTag,
     pub(super) source: PublicKey,
     pub(super) started_at: Duration,
     pub(super) first_entry_at: Option<Duration>,

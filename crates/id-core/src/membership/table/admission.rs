@@ -32,7 +32,7 @@ impl Membership {
         from: PublicKey,
         now: Now,
     ) {
-        if !self.admits_in(tag, &from) {
+        if !self.rules.admits_under(tag, &from) {
             return self.out.stats.count_refusal(Refusal::Denied);
         }
         let admitted = match Claim::decode(message) {
@@ -60,12 +60,11 @@ impl Membership {
         by: PublicKey,
         now: Now,
     ) {
-        if !self.admits_in(tag, &by) {
+        if !self.rules.admits_under(tag, &by) {
             return self.out.stats.count_refusal(Refusal::Denied);
         }
         let sealed = SealedEntry::decode(item);
-        if let Some(held) = sealed.as_ref().ok().and_then(|sealed| self.stored_author(tag, sealed))
-        {
+        if let Some(held) = sealed.as_ref().ok().and_then(|sealed| self.stored_author(sealed)) {
             self.on_vouched(&held, &by);
             self.count_listed(&by, &held, Verdict::Refused(Refusal::NotNewer));
             return self.out.stats.count_refusal(Refusal::NotNewer);
@@ -94,7 +93,7 @@ impl Membership {
                 self.budgets.charge(by, Budget::Recall, now.mono);
                 self.liveness.dispute(author, seq, now.mono)
             }
-            Verdict::New => self.on_fetched(tag, author, by, now),
+            Verdict::New => self.on_fetched(author, by, now),
             _ => {}
         }
     }
@@ -128,7 +127,7 @@ impl Membership {
 
     /// Handles a new peer from the table of `by`. The first announcements from another partition
     /// are rebroadcast, so that the other nodes need not wait for their own syncs.
-    fn on_fetched(&mut self, tag: NetworkTag, author: PublicKey, by: PublicKey, now: Now) {
+    fn on_fetched(&mut self, author: PublicKey, by: PublicKey, now: Now) {
         self.audits.on_added(by, author, now.mono);
         let is_own_join = !self.peers.has_synced()
             || self.neighbours.in_join_window(now.mono) && self.table.len() >= SMALL_TABLE;
@@ -136,17 +135,17 @@ impl Membership {
         if let Some(entry) =
             self.table.get(&author).filter(|_| is_merge && !is_own_join && !self.is_resuming())
         {
-            self.out.broadcast(tag, GossipMessage::announce(&entry.announcement), false);
+            self.out.broadcast(GossipMessage::announce(&entry.announcement), false);
         }
     }
 
     /// Handles ranges in which the responder `by` holds the same announcements as this node.
     pub(crate) fn on_matching(&mut self, tag: NetworkTag, by: PublicKey, ranges: &[IdRange]) {
-        if !self.admits_in(tag, &by) {
+        if !self.rules.admits_under(tag, &by) {
             return;
         }
         let listed = ranges.iter().flat_map(|range| self.table.ids_in(*range));
-        let listed = listed.filter(|peer| self.entry_in(tag, peer).is_some());
+
         for peer in listed.copied().collect::<Vec<_>>() {
             self.on_vouched(&peer, &by);
             self.syncs.on_matched(&by, &peer);
@@ -155,9 +154,9 @@ impl Membership {
 
     /// Returns the author if the table holds exactly these bytes. This is the common case in a
     /// sync, and needs no decoding.
-    fn stored_author(&self, tag: NetworkTag, sealed: &SealedEntry<'_>) -> Option<PublicKey> {
+    fn stored_author(&self, sealed: &SealedEntry<'_>) -> Option<PublicKey> {
         let held = self.table.get_by_bytes(&sealed.claimed_author()?)?;
-        let held = if held.tag() == tag { held } else { self.entry_in(tag, &held.node_id())? };
+
         (held.announcement.bytes() == sealed.signed).then(|| held.node_id())
     }
 
@@ -224,13 +223,7 @@ impl Membership {
     ) -> Verdict {
         let (author, seq) = (entry.node_id(), entry.announcement.seq);
         let old = self.table.get(&author).cloned();
-        let is_copy = old.as_ref().is_some_and(|old| !self.replaces(&entry, old));
-        let is_first_in_topic = self.entry_in(entry.tag(), &author).is_none();
-        // The same announcement under another secret, or an older one, is no sign of life.
-        let is_news = old
-            .as_ref()
-            .map(|it| it.announcement.seq)
-            .is_none_or(|held| seq > held || seq < held && !is_first_in_topic);
+
         // Two kinds of announcement do not prove that the peer is alive now, and cause a challenge:
         // one that an accuser already knew, and a synced one without watchers that restores a peer
         // which had fallen silent. The suspicion ends even so, because an accuser can claim to know
@@ -241,40 +234,33 @@ impl Membership {
                 && self.tombstones.fell_silent(&author)
                 && entry.watchers.is_none();
         self.transition(&author, |this| {
-            if is_copy {
-                this.store_copy(entry.clone())
-            } else {
-                this.store_entry(entry.clone())
-            }
-            if is_news {
-                this.on_refutation(author, heard_at, now);
-                this.peers.on_announcement(&entry, old.as_deref(), now.mono);
-            }
+            this.note_name(&entry);
+            this.table.insert(entry.clone());
+            this.on_refutation(author, heard_at, now);
+            this.peers.on_announcement(&entry, old.as_deref(), now.mono);
         });
-        if is_doubtful && is_news {
+        if is_doubtful {
             self.liveness.await_response(author, seq, Stage::Recall, &self.table, now.mono);
         }
         if !entry.is_overdue(now.mono) {
             self.peers.on_found(&author, now.mono);
         }
         match &old {
-            Some(old) if !is_copy && self.neighbours.on_announced(old, &entry, now.mono) => {
+            Some(old) if self.neighbours.on_announced(old, &entry, now.mono) => {
                 self.out.push(Output::Disconnect(author))
             }
-            Some(_) if is_first_in_topic => self.on_topic_progress(entry.tag(), now.mono),
+
             Some(_) => {}
             None => {
                 self.syncs.announced(&author);
                 self.on_restart_progress(now.mono);
             }
         }
-        if is_first_in_topic && matches!(via, Provenance::Gossip(_)) {
+        if old.is_none() && matches!(via, Provenance::Gossip(_)) {
             self.on_new_peer(now.mono);
         }
         self.out.stats.believed += 1;
-        if !is_copy {
-            self.out.push(Output::Learned { entry, is_new: old.is_none() });
-        }
+        self.out.push(Output::Learned { entry, is_new: old.is_none() });
         if old.is_none() { Verdict::New } else { Verdict::Newer }
     }
 
@@ -317,8 +303,8 @@ impl Membership {
         let author = claimed.node_id;
         let rate = author_rate(self.is_private(), claimed.interval_secs);
         let old = self.table.get(&author).cloned();
-        let held = self.entry_in(tag, &author);
-        let mut budget = held.map_or_else(|| self.tombstones.author(&author), |it| it.author);
+        let mut budget =
+            old.as_ref().map_or_else(|| self.tombstones.author(&author), |it| it.author);
         // Responses and refutations are exempt from the author's rate limit.
         let tombstone = self.tombstones.get(&author).filter(|_| old.is_none()).map(|it| it.reason);
         let is_wanted = via.is_solicited()
@@ -359,8 +345,7 @@ impl Membership {
             Some(old) => new.after(old),
             None => Entry { verify_at: Moment::at(now.mono + VERIFY_AFTER), ..new },
         };
-        let is_copy = old.as_ref().is_some_and(|old| !self.replaces(&new, old));
-        let new = if is_copy { new } else { self.resolve_tags(new, old.as_deref(), via, now) };
+        let new = self.resolve_tags(new, old.as_deref(), via, now);
         Ok(Arc::new(Entry { author: budget, ..new }))
     }
 
@@ -419,27 +404,23 @@ impl Membership {
         if age > claimed.lifetime() {
             return Err(Refusal::Expired);
         }
-        self.check_precedence(tag, &author, claimed.seq())
+        self.check_precedence(&author, claimed.seq())
     }
 
-    /// Checks that the peer's own statement with `seq` is newer than what this node holds. For a
-    /// listed peer, only the announcement in the same topic is compared, because its copies in the
-    /// other topics have the same `seq`.
-    fn check_precedence(&self, tag: NetworkTag, peer: &PublicKey, seq: u64) -> Result<(), Refusal> {
-        match self.table.contains(peer) {
-            true if self.entry_in(tag, peer).is_some_and(|it| it.announcement.seq >= seq) => {
-                Err(Refusal::NotNewer)
-            }
-            false if self.tombstones.get(peer).is_some_and(|it| it.seq >= seq) => {
+    /// Checks that the peer's own statement with `seq` is newer than what this node holds, under
+    /// any tag.
+    fn check_precedence(&self, peer: &PublicKey, seq: u64) -> Result<(), Refusal> {
+        match self.table.get(peer) {
+            Some(held) if held.announcement.seq >= seq => Err(Refusal::NotNewer),
+            None if self.tombstones.get(peer).is_some_and(|it| it.seq >= seq) => {
                 Err(Refusal::Departed)
             }
             _ => Ok(()),
         }
     }
 
-    /// Checks the network, the author and the timestamp of a statement that has arrived under the
-    /// secret with this tag. The statement must carry the same tag: tags are public, so a node
-    /// could otherwise make statements for a topic whose secret it lacks.
+    /// Checks the network, the author and the timestamp of a statement whose carrier has proved the
+    /// secret with this tag.
     pub(in crate::membership) fn check_origin<T: Statement>(
         &self,
         tag: NetworkTag,
@@ -447,13 +428,11 @@ impl Membership {
         now: Now,
     ) -> Result<(), Refusal> {
         let author = claimed.author();
-        if claimed.network_tag() != tag || self.topic(tag).is_none() {
-            return Err(Refusal::OtherNetwork);
-        }
+        self.rules.check(author.as_bytes(), claimed.network_tag(), tag)?;
         if author == self.me {
             return Err(Refusal::OwnId);
         }
-        if !self.admits_in(tag, &author) {
+        if !self.access.admits(&author) {
             return Err(Refusal::Denied);
         }
         let latest = now.unix.as_secs().saturating_add(limits::MAX_CLOCK_SKEW.as_secs());
@@ -472,7 +451,7 @@ impl Membership {
             // An expired leave is accepted if it explains a peer's absence. Another node has
             // rebroadcast it for the nodes that missed it.
             Err(Refusal::Expired) if self.misses_leave(&author, seq) => {
-                self.check_precedence(tag, &author, seq)
+                self.check_precedence(&author, seq)
             }
             Err(Refusal::Expired) if self.peers.leave_after(&author, 0).is_some() => {
                 Err(Refusal::Departed)
@@ -482,8 +461,7 @@ impl Membership {
         match admitted.and_then(|()| {
             self.budgets.verify(leave, Provenance::Gossip(from), &self.table, now.mono)
         }) {
-            Ok(leave) if self.is_final_leave(&leave, now) => self.on_left(leave, now),
-            Ok(_) => {}
+            Ok(leave) => self.on_left(leave, now),
             Err(refusal) => self.refuse(author, seq, Provenance::Gossip(from), refusal, now),
         }
     }

@@ -13,7 +13,7 @@ use crate::{
     failure_detector::Findings,
     membership::{
         Announcer, Budgets, ConfiguredPeers, Entry, Moment, Neighbours, Now, Outbox, Refusal,
-        SyncEnd, Syncs, Table, Topic,
+        SyncEnd, Syncs, Table,
         announce::Audience,
         liveness::{Decision, Liveness, Situation, challenges::Scope},
         peers::Records,
@@ -39,13 +39,11 @@ struct Surroundings {
     table: Table,
     neighbours: Neighbours,
     budgets: Budgets,
-    topics: Vec<Topic>,
 }
 
 impl Surroundings {
     fn new() -> Self {
         let (mut table, mut neighbours) = (Table::new(100), Neighbours::default());
-        let mut topic = Topic::new(Network::public().tag(), Arc::default());
         for (seed, watcher) in [(1, 0), (2, 0), (3, 0), (4, 1), (5, 4)] {
             let (mut peer, tags) = (Peer::new(seed), Tags::default());
             let watchers = Some(Watchers::from_iter([(&id(watcher)).into()]));
@@ -56,10 +54,9 @@ impl Surroundings {
             table.insert(Arc::new(Entry::new(signed.unwrap(), Source::Gossip, id(seed), heard)));
             if watcher == 0 {
                 neighbours.insert(id(seed));
-                topic.neighbours.insert(id(seed));
             }
         }
-        Self { table, neighbours, budgets: Budgets::new(100), topics: vec![topic] }
+        Self { table, neighbours, budgets: Budgets::new(100) }
     }
 
     fn decide(&mut self, now: Duration, input: impl FnOnce(&mut Situation<'_>)) -> Vec<Decision> {
@@ -84,10 +81,10 @@ impl Surroundings {
                     liveness.on_removed(*peer);
                 }
             }
-            let survey = liveness.survey(&self.table, &Records::default(), &self.topics, now);
+            let survey = liveness.survey(&self.table, &Records::default(), now);
             decisions.extend(self.decide(now, |cx| {
                 let configured = &ConfiguredPeers::default();
-                let scope = Scope { can_judge: true, is_abandoned: &|_| false, configured };
+                let scope = Scope { can_judge: true, configured };
                 if let Some(survey) = survey {
                     liveness.scan(survey, scope, cx);
                 }
@@ -119,8 +116,7 @@ impl Surroundings {
     }
 
     fn sources(&self) -> Sources<'_> {
-        let Self { neighbours, table, topics, .. } = self;
-        Sources { neighbours, table, topics, is_large: false }
+        Sources { neighbours: &self.neighbours, table: &self.table }
     }
 }
 
@@ -140,7 +136,7 @@ fn liveness_accuses_a_silent_neighbour_and_retracts_when_it_responds() {
     assert_eq!(poll(secs(10), &[peer], &[]), accused);
     assert_eq!(
         poll(secs(11), &[], &[peer]),
-        [Decision::Retract { peer, seq: SEQ }, Decision::Refute(peer)]
+        [Decision::Retract { peer, seq: SEQ }, Decision::Acquit(peer)]
     );
     assert_eq!(poll(secs(12), &[id(1), id(2), id(3)], &[]), [], "the fault is probably local");
 }
@@ -191,22 +187,22 @@ fn liveness_challenges_a_peer_only_once_its_watcher_is_gone() {
 
 #[test]
 fn syncs_fetch_a_table_only_from_a_neighbour_whose_digest_differs() {
-    let (around, tag, now) = (Surroundings::new(), Network::public().tag(), secs(10));
+    let (around, now) = (Surroundings::new(), secs(10));
     let holding = |seq| {
         let mut syncs = Syncs::new(secs(1), true, 0.0);
-        syncs.set_digest(tag, TableDigest::default().replace(&id(4), None, Some(seq)), secs(0));
+        syncs.set_digest(TableDigest::default().replace(&id(4), None, Some(seq)), secs(0));
         syncs
     };
-    let digest = |seq| holding(seq).take_digests(around.sources(), false, &[], secs(1), now)[0].2;
+    let digest = |seq| holding(seq).take_digests(&around.neighbours, false, &[], secs(1), now)[0].1;
     let mut syncs = holding(1);
-    syncs.on_digest(tag, id(1), digest(1), now);
+    syncs.on_digest(id(1), digest(1), now);
     assert_eq!(syncs.next(around.sources(), Duration::ZERO), None);
 
-    syncs.on_digest(tag, id(2), digest(2), now);
+    syncs.on_digest(id(2), digest(2), now);
     let next = |syncs: &Syncs, optional_at| syncs.next(around.sources(), optional_at);
     assert_eq!(next(&syncs, Duration::ZERO), Some(NextSync { due: secs(12), source: id(2) }));
     assert_eq!(next(&syncs, secs(20)).map(|it| it.due), Some(secs(20)), "it is optional");
-    syncs.start(tag, id(2), &around.table, secs(12));
+    syncs.start(id(2), &around.table, secs(12));
     syncs.ended(id(2), SyncEnd::Complete, secs(12));
     assert_eq!(next(&syncs, Duration::ZERO), None);
 

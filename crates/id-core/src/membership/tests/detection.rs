@@ -56,7 +56,7 @@ fn network_with(n: u16, configure: impl FnOnce(&mut MembershipConfig)) -> (World
 
 fn suspected(outputs: &[Output]) -> Vec<PublicKey> {
     let suspect = |output: &Output| match output {
-        Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
+        Output::Topic(TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
         {
             GossipMessage::Suspect(suspicion) => Some(suspicion.verify().unwrap().suspect),
             _ => None,
@@ -218,7 +218,7 @@ fn accuser_retracts_and_disregards_its_dial() {
     world.silence(slow.id(), true);
     assert_eq!(probed(&outputs_of(world.run_for(secs(1)))), [slow.id()]);
     let is_retraction =
-        |output: &Output| matches!(output, Output::In(_, TopicOutput::Broadcast(it)) if it[0] == 3);
+        |output: &Output| matches!(output, Output::Topic(TopicOutput::Broadcast(it)) if it[0] == 3);
     assert!(world.silence(slow.id(), false).iter().any(is_retraction));
     assert!(!world.node.peers.is_suspect(&slow.id()));
     assert_eq!(suspected(&world.probe_fails(slow)), []);

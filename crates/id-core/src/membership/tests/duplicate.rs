@@ -54,7 +54,7 @@ impl Clones {
         let believed = announced(&outputs).into_iter().filter(|it| it.seq > newest);
         self.said.extend(believed.map(|it| (from, self.now, it)));
         for output in outputs {
-            let Output::In(_, TopicOutput::Broadcast(message)) = output else { continue };
+            let Output::Topic(TopicOutput::Broadcast(message)) = output else { continue };
             for to in (0..self.nodes.len()).filter(|to| *to != from) {
                 let event = Input::Gossip { message: &message, from: neighbour() };
                 let outputs = self.nodes[to].handle(event, at(self.now));
@@ -187,7 +187,7 @@ fn yielding_node_sends_no_leave() {
     twins.run_for(secs(200));
     let outputs = twins.nodes[1].handle(Input::Leaving, at(twins.now));
     assert!(
-        !outputs.iter().any(|output| matches!(output, Output::In(_, TopicOutput::Broadcast(_)))),
+        !outputs.iter().any(|output| matches!(output, Output::Topic(TopicOutput::Broadcast(_)))),
         "{outputs:?}"
     );
 }

@@ -346,7 +346,7 @@ pub(super) fn forgotten(outputs: &[Output]) -> Vec<(PublicKey, RemovalReason)> {
 /// Returns the broadcast announcements.
 pub(super) fn announced(outputs: &[Output]) -> Vec<PeerAnnouncement> {
     let announcement = |output: &Output| match output {
-        Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
+        Output::Topic(TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
         {
             GossipMessage::Announce(announcement) => Some(announcement.claimed().clone()),
             _ => None,

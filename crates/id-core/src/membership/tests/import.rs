@@ -75,7 +75,7 @@ fn import_is_accepted_with_the_operator_as_source() {
     assert_eq!((entry.source, entry.introducer), (Source::Told(operator()), operator()));
     assert_eq!(entry.verified, None, "nobody's word verifies anybody");
     assert!(
-        !outputs.iter().any(|output| matches!(output, Output::In(_, TopicOutput::Broadcast(_)))),
+        !outputs.iter().any(|output| matches!(output, Output::Topic(TopicOutput::Broadcast(_)))),
         "nor is it spread"
     );
     assert_eq!((world.node.out.stats.believed, world.n_refused()), (1, 0));

@@ -151,7 +151,7 @@ fn leaving_node_sends_a_leave_and_stops_announcing() {
     let mut world = World::settled();
     let outputs = world.handle(Input::Leaving);
     let said = outputs.iter().find_map(|output| match output {
-        Output::In(_, TopicOutput::Broadcast(bytes)) => GossipMessage::decode(bytes).ok(),
+        Output::Topic(TopicOutput::Broadcast(bytes)) => GossipMessage::decode(bytes).ok(),
         _ => None,
     });
     let Some(GossipMessage::Leave(leave)) = said else { panic!("{outputs:?}") };

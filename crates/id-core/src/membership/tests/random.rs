@@ -235,7 +235,7 @@ proptest! {
                     | Output::Connect(peer) => {
                         prop_assert!(play.world.node.access.admits(peer), "dialled though denied");
                     }
-                    Output::In(_, TopicOutput::Broadcast(bytes)) => {
+                    Output::Topic(TopicOutput::Broadcast(bytes)) => {
                         use GossipMessage::{Announce, Retract, Suspect};
                         let message = GossipMessage::decode(bytes);
                         prop_assert!(

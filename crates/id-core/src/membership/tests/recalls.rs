@@ -27,7 +27,7 @@ fn with_removed(n: u16, why: Removal) -> (World, Vec<SignedAnnouncement>) {
 
 pub(super) fn recalled(outputs: &[Output]) -> Vec<(PublicKey, u64)> {
     let recall = |output: &Output| match output {
-        Output::In(_, TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
+        Output::Topic(TopicOutput::Broadcast(bytes)) => match GossipMessage::decode(bytes).unwrap()
         {
             GossipMessage::Retract(it) => Some(it.verify().unwrap().0.clone()),
             _ => None,

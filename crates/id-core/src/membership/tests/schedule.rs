@@ -172,7 +172,7 @@ fn queries_see_a_change_before_gossip_does() {
         world
             .run_for(secs(5))
             .iter()
-            .all(|(_, output)| !matches!(output, Output::In(_, TopicOutput::Broadcast(_))))
+            .all(|(_, output)| !matches!(output, Output::Topic(TopicOutput::Broadcast(_))))
     );
 }
 
@@ -201,11 +201,11 @@ fn jitter_does_not_trip_author_rate_limit() {
         assert!(author.handle(changed(blob_count)).is_empty());
         let done = author.run_for(millis(100)).into_iter();
         said.extend(
-            done.filter(|(_, output)| matches!(output, Output::In(_, TopicOutput::Broadcast(_)))),
+            done.filter(|(_, output)| matches!(output, Output::Topic(TopicOutput::Broadcast(_)))),
         );
     }
     for (n, (at, output)) in said.iter().enumerate() {
-        let Output::In(_, TopicOutput::Broadcast(message)) = output else {
+        let Output::Topic(TopicOutput::Broadcast(message)) = output else {
             unreachable!("others are left out")
         };
         let travels = if n < 3 { millis(900) } else { Duration::ZERO };

@@ -128,7 +128,7 @@ fn seq_is_reserved_before_use() {
                 assert!(*up_to > reserved);
                 reserved = *up_to;
             }
-            Output::In(_, TopicOutput::Broadcast(bytes)) => {
+            Output::Topic(TopicOutput::Broadcast(bytes)) => {
                 let seq = match GossipMessage::decode(bytes).unwrap() {
                     GossipMessage::Announce(announcement) => announcement.claimed().seq,
                     GossipMessage::Leave(leave) => leave.claimed().seq,

@@ -1,8 +1,8 @@
-//! Connects the announcer to the settings, the topics and the other components.
+//! Connects the announcer to the settings and the other components.
 
 use std::time::Duration;
 
-use id_proto::{NetworkTag, Tags, iroh_base::PublicKey};
+use id_proto::{Tags, iroh_base::PublicKey};
 
 use crate::{
     failure_detector::FailureTimeout,
@@ -19,11 +19,8 @@ impl Membership {
         };
         self.announcer.n_expected = self.restart.as_ref().map_or(0, |it| it.n_peers);
         self.announcer.poll(&self.table, audience, now, &mut self.out);
-        for topic in &self.topics {
-            let own = self.announcer.broadcast_in(topic.tag).seq;
-            let own = self.announcer.forwarder().is_none().then_some(own);
-            self.syncs.set_digest(topic.tag, topic.digest.replace(&self.me, None, own), now.mono);
-        }
+        let own = self.announcer.forwarder().is_none().then(|| self.announcer.broadcast().seq);
+        self.syncs.set_digest(self.digest.replace(&self.me, None, own), now.mono);
     }
 
     /// Handles the notice that `by` has forwarded this node's join. A restarted node does not delay
@@ -51,29 +48,14 @@ impl Membership {
         self.announcer.begin_with_tags(tags, &self.table, now, &mut self.out);
     }
 
-    /// Returns the newest keyring version that this node announces.
+    /// Returns the keyring version that this node announces.
     pub fn keyring(&self) -> Option<u64> {
         self.announcer.keyring()
     }
 
-    /// Sets the keyring version to announce in each topic, and broadcasts a change if it `is_news`.
-    pub(crate) fn set_keyring(
-        &mut self,
-        version: impl Fn(NetworkTag) -> Option<u64>,
-        is_news: bool,
-        now: Now,
-    ) {
-        for topic in &self.topics {
-            self.announcer.set_keyring(
-                topic,
-                version(topic.tag),
-                is_news,
-                &self.table,
-                now,
-                &mut self.out,
-            );
-        }
-        self.take(Input::Tick, now);
+    /// Sets the keyring version to announce, and broadcasts a change if it `is_news`.
+    pub(crate) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
+        self.announcer.set_keyring(version, is_news, now);
     }
 
     /// Sets and announces this node's failure timeout.

@@ -17,6 +17,9 @@ use crate::{
     },
 };
 
+/// The packet counters of the links to neighbours.
+pub type Links = Vec<(PublicKey, LinkCounters)>;
+
 impl Membership {
     /// Passes an input to failure detection, and performs the decisions in order.
     pub(in crate::membership) fn judge<T>(
@@ -42,15 +45,15 @@ impl Membership {
     fn perform(&mut self, decision: Decision, now: Now) {
         match decision {
             Decision::Accuse { peer, seq } => {
-                self.announcer.suspect(peer, &self.subjects(&peer, seq), now, &mut self.out);
+                self.announcer.suspect(peer, seq, now, &mut self.out);
                 self.out.changed = true;
             }
             Decision::Retract { peer, seq } => {
-                self.announcer.retract(peer, &self.subjects(&peer, seq), now, &mut self.out);
+                self.announcer.retract(peer, seq, now, &mut self.out);
             }
             Decision::Recall { peer, seq } => {
                 self.repeat_leave(&peer, seq);
-                self.announcer.recall(peer, &self.subjects(&peer, seq), now, &mut self.out);
+                self.announcer.recall(peer, seq, now, &mut self.out);
             }
             Decision::Dial(peer) => self.queue_probe(peer, DialReason::Challenged, now.mono),
             Decision::Disconnect(peer) => self.out.push(Output::Disconnect(peer)),
@@ -64,10 +67,7 @@ impl Membership {
                     this.peers.apply(&peer, Evidence::Acquittal, now.mono)
                 });
             }
-            Decision::Refute(peer) => {
-                self.take_leave(&peer);
-                self.perform(Decision::Acquit(peer), now);
-            }
+
             Decision::Remove(peer) => self.remove(peer, Removal::Suspected, now),
             Decision::MassFailure => self.syncs.reset_timer(now.mono),
         }
@@ -75,7 +75,6 @@ impl Membership {
 
     /// Handles evidence that the peer was alive at `at`. It must be part of a [`Self::transition`].
     pub(in crate::membership) fn on_refutation(&mut self, peer: PublicKey, at: Duration, now: Now) {
-        self.take_leave(&peer);
         if self.liveness.on_alive(peer, at, &self.table, &mut self.budgets, now.mono) {
             self.peers.apply(&peer, Evidence::Acquittal, now.mono);
         }
@@ -84,20 +83,9 @@ impl Membership {
     /// Runs the timers of suspicions and challenges, and renews this node's watchers after a change.
     pub(in crate::membership) fn detect_failures(&mut self, now: Now) {
         self.judge(now, Liveness::resolve_suspicions);
-        if let Some(survey) = self.liveness.survey(&self.table, &self.peers, &self.topics, now.mono)
-        {
-            for topic in &self.topics {
-                let heard = self.heard_in(topic.tag).collect();
-                let may_announce = !self.is_resuming() && !topic.is_removed;
-                self.announcer.name_watchers(
-                    topic.tag,
-                    &survey.graph,
-                    heard,
-                    &self.table,
-                    may_announce,
-                    now,
-                );
-            }
+        if let Some(survey) = self.liveness.survey(&self.table, &self.peers, now.mono) {
+            let (heard, may_announce) = (self.neighbours.heard().collect(), !self.is_resuming());
+            self.announcer.name_watchers(&survey.graph, heard, &self.table, may_announce, now);
             // With a partial table, live peers would look unwatched. An observer does not challenge
             // them either, since its recalls reach no peer.
             let can_judge = self.config.verify_gap.is_some()
@@ -105,11 +93,8 @@ impl Membership {
                 && !self.syncs.is_partial()
                 && !self.table.is_full()
                 && !self.is_resuming();
-            let (is_abandoned, configured) =
-                (&self.abandoned_topics(now.mono), &self.configured.clone());
-            self.judge(now, |it, cx| {
-                it.scan(survey, Scope { can_judge, is_abandoned, configured }, cx)
-            });
+            let configured = &self.configured.clone();
+            self.judge(now, |it, cx| it.scan(survey, Scope { can_judge, configured }, cx));
         }
         self.judge(now, Liveness::run_challenges);
     }
@@ -130,10 +115,7 @@ impl Membership {
             self.announcer.refute(now);
             return Ok(());
         }
-        match self.is_judged_in(tag, &suspect) {
-            true => self.judge(now, |it, cx| it.on_suspicion(suspicion, from, cx)),
-            false => Err(Refusal::NotNewer),
-        }
+        self.judge(now, |it, cx| it.on_suspicion(suspicion, from, cx))
     }
 
     pub(in crate::membership) fn admit_retraction(
@@ -146,7 +128,7 @@ impl Membership {
         let Suspicion { node_id: by, suspect, suspect_seq, .. } = retraction.claimed().0;
         // If it names this node's current announcement, the node has missed the suspicion, and may
         // have been removed.
-        if suspect == self.me && suspect_seq == self.announcer.own_in(tag).seq {
+        if suspect == self.me && suspect_seq == self.announcer.own().seq {
             let recall = Recall { by, peer: suspect, known_seq: suspect_seq };
             return self.admit_recall(tag, recall, retraction, from, now);
         }
@@ -164,7 +146,7 @@ impl Membership {
     ) -> Result<(), Refusal> {
         self.check_origin(tag, signed.claimed(), now)?;
         let Recall { by, peer, known_seq } = recall;
-        if peer == self.me && self.announcer.needs_recall_response(tag, known_seq, now.mono) {
+        if peer == self.me && self.announcer.needs_recall_response(known_seq, now.mono) {
             self.budgets.verify(signed, Provenance::Gossip(from), &self.table, now.mono)?;
             self.announcer.on_recalled(now);
             return Ok(());
@@ -177,8 +159,8 @@ impl Membership {
             self.repeat_leave(&peer, known_seq);
             return Ok(());
         }
-        let is_judged = self.is_judged_in(tag, &peer);
-        self.judge(now, |it, cx| it.on_recall(recall, signed, from, is_judged, cx))
+
+        self.judge(now, |it, cx| it.on_recall(recall, signed, from, cx))
     }
 
     /// Returns the interval at which to call [`Self::on_links`], or `None` if the node has no peer
@@ -225,13 +207,8 @@ impl Membership {
     }
 
     /// Handles a connection that ended without a `Disconnect`.
-    pub(crate) fn on_link_lost(&mut self, tag: NetworkTag, peer: PublicKey, now: Now) {
-        let has_other_link =
-            self.topics.iter().any(|it| it.tag != tag && it.neighbours.contains(&peer));
-        let may_have_moved = !self.is_accepted(tag) && !self.is_judged_in(tag, &peer);
-        if !has_other_link && !may_have_moved {
-            self.judge(now, |it, cx| it.on_link_lost(peer, cx));
-        }
+    pub(crate) fn on_link_lost(&mut self, peer: PublicKey, now: Now) {
+        self.judge(now, |it, cx| it.on_link_lost(peer, cx));
     }
 
     /// Marks peers as out of reach while the node is isolated, and resyncs when that ends.

@@ -1,4 +1,4 @@
-//! Connects the records of peers to the table, the topics and the dials.
+//! Connects the records of peers to the table and the dials.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +8,6 @@ use crate::membership::{
     Entry, Membership, Now, Output, PeerIps, Removal, SavedPeer, SavedState,
     announce::jitter,
     peers::{Evidence, Loss, RetryPriority, Seen},
-    topics::Count,
 };
 
 impl Membership {
@@ -19,10 +18,9 @@ impl Membership {
         peer: &PublicKey,
         change: impl FnOnce(&mut Self),
     ) {
-        let before = self.seen(peer);
-        self.count_in_topics(peer, Count::Out);
+        let (before, digested) = (self.seen(peer), self.digested_seq(peer));
         change(self);
-        self.count_in_topics(peer, Count::In);
+        self.digest = self.digest.replace(peer, digested, self.digested_seq(peer));
         if let Some(entry) = self.table.get(peer) {
             self.peers.report(&before, entry, self.last_event, &mut self.out);
         }
@@ -30,13 +28,18 @@ impl Membership {
         // The scan for unwatched peers may wait for the end of a surge. It reads the whole table,
         // and during a surge a newcomer's announcement may arrive before those of its watchers.
         let is_addition = !before.is_present();
-        let can_wait = (is_addition || self.is_filling())
+        let can_wait = is_addition
             && self.last_event < self.syncs.surge.until()
             && self.announcer.forwarder().is_none();
         match can_wait {
             true => self.liveness.on_minor_change(is_addition, self.syncs.surge.until()),
             false => self.liveness.on_change(),
         }
+    }
+
+    /// Returns the sequence number with which the digest includes the peer, if it does.
+    fn digested_seq(&self, peer: &PublicKey) -> Option<u64> {
+        self.table.get(peer).filter(|_| !self.peers.is_suspect(peer)).map(|it| it.announcement.seq)
     }
 
     /// Returns the peer as applications last saw it.
@@ -55,9 +58,6 @@ impl Membership {
 
     /// Removes a peer that has not left from the table.
     pub(in crate::membership) fn remove(&mut self, peer: PublicKey, why: Removal, now: Now) {
-        if let Some(leave) = self.take_leave(&peer).filter(|_| why.is_silence()) {
-            return self.on_left(leave, now);
-        }
         let evidence = match why {
             Removal::Denied if self.is_revoked() => Evidence::Expulsion,
             Removal::Denied if !self.access.admits(&peer) => Evidence::Revocation,
@@ -71,7 +71,6 @@ impl Membership {
     pub(in crate::membership) fn on_left(&mut self, leave: SignedLeave, now: Now) {
         let (peer, seq) = (leave.node_id, leave.seq);
         if self.table.contains(&peer) {
-            self.take_leave(&peer);
             self.unlist(peer, Removal::Left { seq }, Evidence::Leave(leave), now);
         } else {
             self.tombstones.remember_stranger(peer, seq, now);
@@ -82,9 +81,9 @@ impl Membership {
     /// Takes a peer out of the table; all removals go through here. A tombstone keeps replays from
     /// restoring the peer, and it is redialled if it may return.
     fn unlist(&mut self, peer: PublicKey, why: Removal, evidence: Evidence, now: Now) {
-        self.count_in_topics(&peer, Count::Out);
+        self.digest = self.digest.replace(&peer, self.digested_seq(&peer), None);
         let Some(entry) = self.table.remove(&peer) else { return };
-        let last_seq = self.remove_copies(&peer).max(entry.announcement.seq);
+        let last_seq = entry.announcement.seq;
         if !matches!(why, Removal::Evicted | Removal::Denied) {
             let seq = if let Removal::Left { seq } = why { seq.max(last_seq) } else { last_seq };
             self.tombstones.remember(&entry, seq, why, now);
@@ -138,14 +137,14 @@ impl Membership {
             (self.table.len(), self.is_large(), jitter::of_node(&self.me));
         let due = self.peers.take_recalls(n_listed, is_large, jitter, now.mono);
         for (peer, seq) in due.into_iter().filter(|_| self.config.verify_gap.is_some()) {
-            self.announcer.recall(peer, &self.subjects(&peer, seq), now, &mut self.out);
+            self.announcer.recall(peer, seq, now, &mut self.out);
         }
     }
 
     /// Broadcasts the peer's leave again, if it is newer than the announcement `seq`.
     pub(in crate::membership) fn repeat_leave(&mut self, peer: &PublicKey, seq: u64) {
         if let Some(leave) = self.peers.leave_after(peer, seq) {
-            self.out.broadcast(leave.network_tag, GossipMessage::leave(leave), true);
+            self.out.broadcast(GossipMessage::leave(leave), true);
         }
     }
 
@@ -166,14 +165,9 @@ impl Membership {
         if n_missing == 0 || !self.is_private() {
             return;
         }
-        if self.syncs.has_witness(n_missing, &self.topics, &self.neighbours) {
+        if self.syncs.has_witness(n_missing, &self.table, &self.neighbours) {
             let hub = self.is_hub().then(|| self.announcer.own());
             self.out.changed |= self.peers.on_witness(&self.table, hub, self.is_large(), now);
-        } else if self.syncs.has_partial_table() {
-            let lags = |it: &Entry| {
-                self.topics.iter().all(|topic| topic.tag != it.tag() || topic.is_removed)
-            };
-            self.out.changed |= self.peers.on_partial_table(lags, now);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use id_proto::{NetworkTag, Source, iroh_base::PublicKey};
+use id_proto::{Source, iroh_base::PublicKey};
 
 use crate::{
     interface::TopicOutput,
@@ -16,8 +16,7 @@ use crate::{
 
 impl Membership {
     fn sources(&self) -> Sources<'_> {
-        let Self { neighbours, table, topics, .. } = self;
-        Sources { neighbours, table, topics, is_large: self.is_large() }
+        Sources { neighbours: &self.neighbours, table: &self.table }
     }
 
     /// Returns the next sync. Under heavy packet loss, syncs are postponed unless they complete this
@@ -32,12 +31,7 @@ impl Membership {
     /// Starts a sync if one is due, and the dials that sample the table that is being read.
     pub(in crate::membership) fn sync(&mut self, now: Duration) {
         if let Some(NextSync { source, .. }) = self.next_sync().filter(|it| now >= it.due) {
-            let topic = self
-                .syncs
-                .differing_topic(&source, self.sources(), now)
-                .or_else(|| self.link_to(&source));
-            let topic = topic.unwrap_or_else(|| self.topics_to_link(&source)[0]);
-            self.syncs.start(topic, source, &self.table, now);
+            self.syncs.start(source, &self.table, now);
             self.liveness.detector.on_optional_dial(now);
             self.out.stats.syncs += 1;
             self.out.push(Output::SyncFrom(source));
@@ -50,20 +44,14 @@ impl Membership {
         }
     }
 
-    pub(in crate::membership) fn on_synced(
-        &mut self,
-        tag: NetworkTag,
-        peer: PublicKey,
-        end: SyncEnd,
-        now: Now,
-    ) {
+    pub(in crate::membership) fn on_synced(&mut self, peer: PublicKey, end: SyncEnd, now: Now) {
         // Challenge the peers that the source did not list, since it may have removed them.
         // Recently heard peers are exempt: the source has probably not learned of them yet.
         let recent = self.liveness.timeout().step() * 5 * STAGE_STEPS;
         let is_whole = self.syncs.is_wanted(&peer);
         let unlisted = self.syncs.ended(peer, end, now.mono);
         let unlisted = unlisted.iter().filter_map(|peer| self.table.get(peer));
-        let unlisted = unlisted.filter(|it| it.tag() == tag);
+
         let doubtful = unlisted.filter(|it| it.heard.age(now.mono) >= recent);
         self.liveness.dispute_all(doubtful.take(SMALL_TABLE / 2), now.mono);
         self.liveness.on_change();
@@ -87,7 +75,7 @@ impl Membership {
             // This node dialled the peer, so the handshake verifies it.
             self.mark_verified(peer, now);
             if is_whole {
-                self.syncs.on_read(tag, &peer);
+                self.syncs.on_read(&peer);
             }
         }
         self.consult_neighbours(now.mono);
@@ -101,33 +89,13 @@ impl Membership {
         let step = self.liveness.step_of(&self.me, &self.table);
         let can_witness =
             !self.is_isolated() && self.peers.can_witness(self.syncs.resumed_at(), now);
-        let (is_large, Self { neighbours, table, topics, syncs, .. }) = (self.is_large(), self);
-        let due = syncs.take_digests(
-            Sources { neighbours, table, topics, is_large },
-            can_witness,
-            pinged,
-            step,
-            now,
-        );
-        due.into_iter()
-            .map(|(tag, peer, it)| Output::In(tag, TopicOutput::SendDigest(peer, it)))
-            .collect()
+        let due = self.syncs.take_digests(&self.neighbours, can_witness, pinged, step, now);
+        due.into_iter().map(|(peer, it)| Output::Topic(TopicOutput::SendDigest(peer, it))).collect()
     }
 
-    pub(crate) fn on_digest(
-        &mut self,
-        tag: NetworkTag,
-        peer: PublicKey,
-        digest: TableStatus,
-        now: Duration,
-    ) {
-        if self.is_linked_in(tag, &peer) && self.config.verify_gap.is_some() {
-            self.syncs.on_digest(tag, peer, digest, now);
-            // Only a node whose own table has caught up challenges peers that are still on an old
-            // secret. The digest may show that it has, so scan again.
-            if self.topics[0].n_peers < self.table.len() && !self.is_filling() {
-                self.liveness.on_change();
-            }
+    pub(crate) fn on_digest(&mut self, peer: PublicKey, digest: TableStatus, now: Duration) {
+        if self.neighbours.contains(&peer) && self.config.verify_gap.is_some() {
+            self.syncs.on_digest(peer, digest, now);
             self.on_neighbour_table(digest.n_entries(), now);
             self.consult_neighbours(now);
             // A neighbour that had no outage shows that this node's isolation may have been a mass

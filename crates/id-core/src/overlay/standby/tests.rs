@@ -44,7 +44,7 @@ fn listed(announcement: &SignedAnnouncement) -> BeaconResult {
 }
 
 fn is_broadcast(output: &Output) -> bool {
-    matches!(output, Output::In(_, TopicOutput::Broadcast(_)))
+    matches!(output, Output::Topic(TopicOutput::Broadcast(_)))
 }
 
 struct Node {
@@ -101,7 +101,7 @@ impl Node {
             if outputs.iter().any(|it| matches!(it, Output::Standby(false))) {
                 return Some(self.now);
             }
-            assert!(!outputs.iter().any(|it| matches!(it, Output::In(_, TopicOutput::Join(_)))));
+            assert!(!outputs.iter().any(|it| matches!(it, Output::Topic(TopicOutput::Join(_)))));
         }
         None
     }

@@ -8,7 +8,7 @@ use rand::seq::IteratorRandom;
 use super::{Event, Fleet, Observer, World};
 use crate::{
     AccessList, KeyringHint,
-    timings::HANDOVER,
+    timings::SECRET_CHANGE,
     trust::{Input, Peers, Sighting},
 };
 
@@ -149,7 +149,7 @@ impl<O: Observer> Fleet<O> {
         let (now, stranger) = (self.now, self.machines[at].operator_key());
         let process = self.machines[at].process.as_mut().unwrap();
         for topic in process.topics.iter_mut().filter(|_| wanted.is_some()) {
-            topic.leaves_at.get_or_insert(now + HANDOVER.removed_for);
+            topic.leaves_at.get_or_insert(now + SECRET_CHANGE.removed_for);
         }
         for network in wanted.into_iter().flatten() {
             let old = process.topics.extract_if(.., |it| it.network.tag() == network.tag()).next();

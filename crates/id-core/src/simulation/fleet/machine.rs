@@ -224,7 +224,7 @@ impl<O: Observer> Fleet<O> {
                 self.update_topics(at, None);
             }
             Output::Follow(follow, _) => {
-                process.announced = follow.version.filter(|_| follow.unsaved.is_empty());
+                process.announced = follow.version;
                 self.update_topics(at, Some(follow.wanted));
             }
             Output::Save(save) => self.schedule(at, WRITE_TIME + lag, Event::Save(save)),

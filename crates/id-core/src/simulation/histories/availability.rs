@@ -128,22 +128,21 @@ fn restarted_host_awaits_both_sides_of_a_partition() {
 }
 
 #[test]
-fn sleeping_laptop_delays_tickets_only_while_the_topic_fills() {
+fn sleeping_laptop_delays_no_list_after_a_revocation() {
     let mut layout = Layout::open(5);
     layout.patient = vec![1];
     let steps =
         vec![Step::new(50.0, Fault::Cut, [1], 0.0), Step::new(60.0, Fault::Revoke, [2], 0.0)];
     let history = History { seed: 0, rules: Rules::Roster, layout, steps };
-    let time = |holds: fn(&crate::View) -> bool| {
-        time_with(&history, (0, secs(60)), |host, _| host.view().is_some_and(|it| holds(it)))
-    };
-    let waited = time(|it| it.is_changing_for(it.own.network_tag, &[]));
-    assert!(waited <= secs(11), "{waited:?}");
-    assert!(time(|it| it.omitted_in(it.own.network_tag).count() == 1) >= secs(59), "it is counted");
+    let short = time_with(&history, (0, secs(60)), |host, cluster| {
+        host.listing(cluster.network.now).doubt().is_some()
+            || host.view().unwrap().entry(&cluster.key(1)).is_none()
+    });
+    assert_eq!(short, Duration::ZERO);
 }
 
 #[test]
-fn excluded_host_hears_the_members_for_40s_through_a_laggard() {
+fn excluded_host_hears_the_members_for_at_most_45s_through_a_laggard() {
     let mut layout = Layout::open(5);
     layout.stubborn = vec![1];
     let steps = vec![Step::new(60.0, Fault::Revoke, [2], 0.0)];

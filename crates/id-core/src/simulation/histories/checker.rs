@@ -151,7 +151,7 @@ impl<'a> Checker<'a> {
         self.run_until(recovered + REST)?;
         self.check_lists()?;
         self.check_none_is_joining()?;
-        let n_nodes = self.cluster.hosts.iter().flat_map(Host::topics).count().max(1) as u64;
+        let n_nodes = self.cluster.hosts.iter().flat_map(Host::view).count().max(1) as u64;
         // Allow two requests per node, because nodes that started together may all verify a peer
         // and sync during this period.
         let rate =

@@ -65,6 +65,7 @@ impl<'a> Cluster<'a> {
                 disk: Disk::default(),
                 rng: StdRng::seed_from_u64(history.seed ^ (id as u64) << 32),
                 is_patient: history.layout.patient.contains(&id),
+                is_lagging: false,
                 process: None,
             }
         };
@@ -88,7 +89,34 @@ impl<'a> Cluster<'a> {
     /// Returns whether the host runs and is not paused.
     pub(super) fn is_awake(&self, id: Id) -> bool {
         let paused_until = self.network.faults[id].paused_until;
-        self.hosts[id].process.is_some() && self.network.now >= paused_until
+        self.hosts.get(id).is_some_and(|it| it.process.is_some())
+            && self.network.now >= paused_until
+    }
+
+    /// Starts a node without a keyring, which has only the secret of `network`. It belongs to no
+    /// host, so the history's faults do not apply to it.
+    pub(super) fn start_guest(&mut self, network: &NetworkKeys, seeds: &[Id]) -> Id {
+        let (id, seeds) =
+            (self.network.add_host(0), Vec::from_iter(seeds.iter().map(|it| self.key(*it))));
+        let params = NodeParams {
+            started_at: self.network.now,
+            keys: Some(network.clone()),
+            ..NodeParams::default()
+        };
+        self.network.launch(id, params, &seeds);
+        id
+    }
+
+    /// Reloads a host's settings, with the secret in use first.
+    pub(super) fn configure(&mut self, id: Id, secrets: &[&NetworkKeys]) {
+        let host = &mut self.hosts[id];
+        host.settings.network = secrets[0].clone();
+        host.settings.accepted = secrets[1..].iter().map(|it| (*it).clone()).collect();
+        let settings = Box::new(host.settings.clone());
+        host.handle(
+            trust::Input::Configure { settings, remembered: Vec::new(), reply: () },
+            &mut self.network,
+        );
     }
 
     /// Gives each host the files of a member.

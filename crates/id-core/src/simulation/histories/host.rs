@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::{NetworkTag, PeerEvent, iroh_base::EndpointAddr};
+use id_proto::{PeerEvent, iroh_base::EndpointAddr};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
@@ -31,14 +31,14 @@ pub(super) struct Host {
     pub(super) secrets: Arc<Secrets>,
     pub(super) rng: StdRng,
     pub(super) is_patient: bool,
+    /// Whether the host puts off all work on its roster and secrets, as one with a hung disk does.
+    pub(super) is_lagging: bool,
     pub(super) process: Option<Process>,
 }
 
 /// The state that a restart loses.
 pub(super) struct Process {
     view: Arc<View>,
-    /// The topics that the node was in at that view, the one in use first.
-    topics: Vec<NetworkTag>,
     trust: Trust<()>,
     due: Option<Duration>,
     unsent: Vec<Exchange>,
@@ -56,10 +56,6 @@ impl Host {
 
     pub(super) fn view(&self) -> Option<&Arc<View>> {
         self.process.as_ref().map(|it| &it.view)
-    }
-
-    pub(super) fn topics(&self) -> &[NetworkTag] {
-        self.process.as_ref().map_or(&[], |it| &it.topics)
     }
 
     /// Returns the host's view, with the state from which its node decides whether that view is
@@ -104,7 +100,6 @@ impl Host {
         }
         self.process = Some(Process {
             view: Arc::new(network.nodes[self.id].view()),
-            topics: network.nodes[self.id].topics(),
             trust,
             due: None,
             unsent: Vec::new(),
@@ -159,7 +154,7 @@ impl Host {
         input: trust::Input<()>,
         network: &mut Network,
     ) -> Option<Reply> {
-        let (now, joined) = (self.params.clock(network.now), network.nodes[self.id].topics());
+        let (now, joined) = (self.params.clock(network.now), network.nodes[self.id].secrets());
         let process = self.process.as_mut().expect("the host runs");
         let (peers, bootstrap) = (&*process.view, &self.bootstrap[..]);
         process.trust.handle(input, &Surroundings { now, peers, joined: &joined, bootstrap });
@@ -194,7 +189,7 @@ impl Host {
         let reports = node.reports().map(std::mem::take).unwrap_or_default();
         let has_changed = node.members().news() == News::Peers || !reports.events.is_empty();
         if has_changed {
-            (process.view, process.topics) = (Arc::new(node.view()), node.topics());
+            process.view = Arc::new(node.view());
         }
         process.hints.extend(reports.hints);
         process.events.extend(reports.events);
@@ -204,6 +199,9 @@ impl Host {
     /// Passes the hints and the due timers to the machine, and returns the exchanges that it starts.
     pub(super) fn poll(&mut self, network: &mut Network) -> Vec<Exchange> {
         let (now, has_changed) = (self.params.clock(network.now), self.read(network));
+        if self.is_lagging {
+            return Vec::new();
+        }
         for hint in std::mem::take(&mut self.running().hints) {
             self.handle(trust::Input::Hint(hint), network);
         }

@@ -67,21 +67,25 @@ fn check_costs(n: usize) {
     let enrolment = enrol(cluster);
     run(cluster, 14);
     let early = run(cluster, 11);
-    let operator = &cluster.hosts[OPERATOR];
-    let (view, tag) = (operator.view().unwrap(), operator.secrets.wanted().used.tag());
-    let n_followed = view.entries.iter().filter(|it| it.announcement.network_tag == tag).count();
-    // This period includes the time at which the nodes would repeat their announcements if they had
-    // used the interval for a network without peers.
+    let tag = cluster.hosts[OPERATOR].secrets.wanted().used.tag();
+    let n_followed = cluster
+        .hosts
+        .iter()
+        .flat_map(|it| it.view())
+        .filter(|it| it.own.network_tag == tag)
+        .count();
+    // This period includes the end of the hold.
     let late = run(cluster, 40);
     let revocation = (early.0 + late.0, early.1 + late.1);
     report(&format!(
         "{n} hosts: enrolment {enrolment:.1?}, revocation {revocation:.1?}, {n_followed}"
     ));
-    assert_eq!(n_followed, n - 2, "within 10 s");
+    assert_eq!(n_followed, n - 1, "within 10 s");
     assert!(enrolment.0 <= 0.1 && enrolment.1 <= 8_000.0, "{enrolment:?}");
     assert!(revocation.0 <= 7.0 && revocation.1 <= 100_000.0 + 1100.0 * n as f64, "{revocation:?}");
     for host in cluster.hosts.iter_mut().filter(|it| it.id != n / 2) {
-        assert_eq!((host.topics().len(), host.view().unwrap().entries.len()), (1, n - 2));
+        let view = host.view().unwrap();
+        assert_eq!((view.rules().secrets().len(), view.entries.len()), (1, n - 2));
         assert!(!host.running().events.iter().any(is_false_departure));
     }
 }

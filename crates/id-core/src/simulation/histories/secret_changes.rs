@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use id_harness::known_faults::KnownFaults;
 use id_proto::{PeerEvent, PeerState};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
@@ -33,7 +32,7 @@ fn generate(seed: u64) -> History {
     History { seed, rules: Rules::Roster, layout: Layout::open(n), steps }
 }
 
-/// Returns a revocation among 20 hosts, of which one stops while the members enter the new topic.
+/// Returns a revocation among 20 hosts, of which one stops while the members follow it.
 fn stop_during_handover(seed: u64) -> History {
     let rng = &mut StdRng::seed_from_u64(seed);
     let (host, at) = (rng.random_range(OPERATOR + 1..19), rng.random_range(0.0..2.0));
@@ -111,7 +110,7 @@ fn member_that_pauses_repeatedly_is_reported_once() {
 }
 
 #[test]
-fn revocations_in_a_loop_do_not_stack_topics() {
+fn revocations_in_a_loop_report_no_member() {
     let steps = (8..18).map(|id| {
         [Fault::Revoke, Fault::Crash].map(|it| Step::new(22.0 + id as f64, it, [id], 0.0))
     });
@@ -121,10 +120,5 @@ fn revocations_in_a_loop_do_not_stack_topics() {
         layout: Layout::open(18),
         steps: steps.flatten().collect(),
     };
-    let mut most = 0;
-    observe(&history, |_, host| most = most.max(host.topics().len()));
-    // A node needs the topic in use, the last one, and one for the peers that lag.
-    let result = if (2..=3).contains(&most) { Ok(()) } else { Err(format!("{most} topics")) };
-    assert_eq!(KnownFaults::of("revocation-loop").judge(history.seed, result), Ok(()));
     assert_strict(&history);
 }

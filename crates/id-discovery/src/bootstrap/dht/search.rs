@@ -167,11 +167,6 @@ impl Search {
         }
     }
 
-    /// Returns the tag of the secret whose peers are searched for.
-    pub(crate) fn tag(&self) -> id_proto::NetworkTag {
-        self.view.own.network_tag
-    }
-
     /// Makes every poll read all slots, from the first.
     #[cfg(test)]
     pub(super) fn with_full_polls(self) -> Self {

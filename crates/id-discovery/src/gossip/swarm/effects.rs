@@ -22,7 +22,7 @@ use iroh::{
     endpoint::{ConnectOptions, Connection},
 };
 use iroh_gossip::{
-    ALPN,
+    ALPN, TopicId,
     api::{Event, Message as Content},
     proto::DeliveryScope,
 };
@@ -32,10 +32,10 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use super::{MAX_EVENTS, MAX_QUEUED, Swarm, new_mesh};
+use super::{MAX_EVENTS, MAX_QUEUED, Swarm, admission::topic_id, new_mesh};
 use crate::{
     gossip::{self, TopicKind, backlog::Backlog, shared_connection::SharedConnection},
-    net::{GossipCount, tracked},
+    net::{Context, GossipCount, tracked},
 };
 
 impl Swarm {
@@ -68,7 +68,6 @@ impl Swarm {
             Output::Close(peer) if self.reconnecting == Some(peer) => {}
             Output::Close(peer) => self.links.finish(|it, _| *it == peer),
             Output::PeerAddrs(peer, data) => {
-                self.note_in_topic(peer);
                 self.evicted.extend(self.peer_addrs.insert(peer, &data));
             }
         }
@@ -102,7 +101,7 @@ impl Swarm {
 
     /// Queues an event that only the membership topic uses, unless the queue is full.
     fn emit_for_node(&mut self, event: gossip::Event) {
-        if matches!(self.kind, TopicKind::Membership) && self.events.len() < MAX_EVENTS {
+        if matches!(self.kind, TopicKind::Membership(_)) && self.events.len() < MAX_EVENTS {
             self.events.push_back(event);
         }
     }
@@ -119,14 +118,19 @@ impl Swarm {
     }
 
     pub(super) fn emit(&mut self, event: Event) {
-        let is_content = matches!(event, Event::Received(_));
-        let is_full = self.events.len() >= MAX_EVENTS;
-        let event = match (is_content && is_full, self.events.back()) {
-            (false, _) => event,
-            (true, Some(gossip::Event::Gossip(Event::Lagged))) => return,
-            (true, _) => Event::Lagged,
+        let event = match (event, &self.kind) {
+            (Event::Received(_), _) if self.events.len() >= MAX_EVENTS => {
+                if self.events.back() == Some(&gossip::Event::Gossip(Event::Lagged)) {
+                    return;
+                }
+                gossip::Event::Gossip(Event::Lagged)
+            }
+            (Event::Received(it), TopicKind::Membership(admission)) => {
+                gossip::Event::Statement(admission.carrier, it)
+            }
+            (event, _) => gossip::Event::Gossip(event),
         };
-        self.events.push_back(gossip::Event::Gossip(event));
+        self.events.push_back(event);
     }
 }
 
@@ -143,7 +147,8 @@ pub(super) const MAX_DIALS: usize = 64;
 pub(super) struct DialResult {
     pub(super) peer: PublicKey,
     pub(super) kind: DialKind,
-    pub(super) connection: Option<Connection>,
+    /// The connection, and the topic id that the peer may get.
+    pub(super) connection: Option<(Connection, TopicId)>,
 }
 
 /// The admission decision for a dial.
@@ -177,10 +182,10 @@ impl Swarm {
             // The peer's own dial was faster. It would close this connection after 10 s without a
             // stream, and that would look like a crash.
             Some(_) if !self.pending.contains_key(&peer) => {}
-            Some(connection) if self.admits(&peer) => {
-                self.open(peer, SharedConnection::new(connection, self.topics.clone()));
+            Some((connection, topic)) if self.admits_with(topic, &peer) => {
+                self.open(peer, SharedConnection::new(connection, self.topics.clone()), topic);
             }
-            Some(connection) => {
+            Some((connection, _)) => {
                 self.refuse(&connection);
                 self.on_unreachable(peer);
             }
@@ -210,23 +215,27 @@ impl Swarm {
                 DialKind::Requested | DialKind::Referred => connect(&endpoint, addr),
             };
             let connection = match timeout(DIAL_TIMEOUT, connected).await {
-                Ok(Some(connection)) => admission.await.then_some(connection),
+                Ok(Some(connection)) => admission.await.map(|topic| (connection, topic)),
                 _ => None,
             };
             DialResult { peer, kind, connection }
         }));
     }
 
-    /// Returns the check that a dialled peer must pass before it gets a stream, which starts with the
-    /// topic id.
-    fn admission(&self, peer: PublicKey) -> BoxFuture<'static, bool> {
+    /// Returns the check that a dialled peer must pass before it gets a stream. It yields the topic
+    /// id with which that stream starts.
+    fn admission(&self, peer: PublicKey) -> BoxFuture<'static, Option<TopicId>> {
         match &self.kind {
-            TopicKind::Membership => {
-                let context = self.context.clone();
-                async move { context.admit(peer).await.is_ok() }.boxed()
+            TopicKind::Membership(admission) => {
+                let chosen = Context::choose(admission.contexts.clone(), peer);
+                chosen.map(|it| it.ok().as_ref().map(topic_id)).boxed()
             }
             TopicKind::App(selector) => {
-                selector.missing_proof(peer).unwrap_or_else(|| ready(true).boxed())
+                let (proof, topic) = (selector.missing_proof(peer), self.config.topic);
+                proof
+                    .unwrap_or_else(|| ready(true).boxed())
+                    .map(move |it| it.then_some(topic))
+                    .boxed()
             }
         }
     }
@@ -256,7 +265,7 @@ impl Swarm {
     /// Returns whether periodic timers can pause, so that a lone node does not wake up. An
     /// application topic always polls for members.
     pub(super) fn is_idle(&self) -> bool {
-        matches!(self.kind, TopicKind::Membership)
+        matches!(self.kind, TopicKind::Membership(_))
             && self.links.is_empty()
             && self.mesh.neighbours().is_empty()
             && self.evicted.is_empty()
@@ -277,9 +286,14 @@ impl Swarm {
     pub(super) fn rebuild(&mut self) {
         warn!(event = "gossip_rebuilt", "gossip state machine panicked, rebuilding it");
         self.context.gossip.count(GossipCount::Rebuilt);
-        self.to_rejoin = self.mesh.neighbours().iter().collect();
-        self.mesh = new_mesh(&self.context, self.config, self.started);
         self.links.close_all();
+        self.replace_mesh(self.mesh.neighbours().iter().collect());
+    }
+
+    /// Replaces the mesh by one without neighbours, which will join the former `neighbours`.
+    pub(super) fn replace_mesh(&mut self, neighbours: Vec<PublicKey>) {
+        self.to_rejoin = neighbours;
+        self.mesh = new_mesh(&self.context, self.config, self.started);
         self.pending.clear();
         self.backlog = Backlog::default();
         self.timers.clear();
@@ -292,7 +306,7 @@ impl Swarm {
         let now = Instant::now();
         let is_idle = |since: Instant| now >= since + LINK_IDLE_TIMEOUT;
         self.links.finish(|peer, since| is_idle(since) && !self.mesh.neighbours().contains(peer));
-        if matches!(self.kind, TopicKind::Membership) {
+        if matches!(self.kind, TopicKind::Membership(_)) {
             self.mesh.neighbours().iter().for_each(|peer| self.links.report_addr(&peer));
         } else {
             self.on_lists_changed();
@@ -352,10 +366,10 @@ impl Swarm {
 
 impl Swarm {
     /// Returns whether missed messages are advertised. The membership topic has anti-entropy
-    /// instead, except in a handover. The first announcements outrun the new secret there, and syncs
+    /// instead, except while the whole network restarts. The first announcements outrun the links then, and syncs
     /// would pass them on too slowly, one hop at a time.
     fn has_backlog(&self) -> bool {
-        matches!(self.kind, TopicKind::App(_)) || self.mesh.is_in_handover()
+        matches!(self.kind, TopicKind::App(_)) || self.mesh.is_resuming()
     }
 
     pub(super) fn on_broadcast(&mut self, content: &[u8]) {

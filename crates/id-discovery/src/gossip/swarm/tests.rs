@@ -1,5 +1,7 @@
+use std::sync::Arc;
+
 use futures::FutureExt;
-use id_core::gossip::wire;
+use id_core::{Served, gossip::wire};
 use id_proto::{Network, iroh_base::SecretKey, limits::MAX_GOSSIP_LEN};
 use iroh::{Endpoint, endpoint::presets};
 use iroh_gossip::{ALPN, TopicId};
@@ -8,7 +10,7 @@ use super::{
     effects::{DialKind, RECOVERY_DELAY},
     *,
 };
-use crate::gossip::Event::Gossip;
+use crate::gossip::{Event::Gossip, shared_connection::SharedConnection};
 
 /// `Join` without addresses.
 const JOIN: &[u8] = &[0, 0, 0];
@@ -26,11 +28,18 @@ async fn swarm() -> (Swarm, Endpoint) {
 /// Like [`swarm`], but also returns the link events.
 async fn swarm_with_links() -> (Swarm, mpsc::Receiver<(u64, LinkEvent)>, Endpoint) {
     let endpoint = endpoint().await;
-    let network = Network::public();
-    let rules = FrameRules { topic: network.gossip_topic().into(), max_len: MAX_GOSSIP_LEN };
-    let context = crate::testing::context(endpoint.clone());
-    let (swarm, link_events) = Swarm::new(context, rules, TopicKind::Membership, Topics::default());
+    let (swarm, link_events) = swarm_in(crate::testing::context(endpoint.clone()));
     (swarm, link_events, endpoint)
+}
+
+fn swarm_in(context: Context) -> (Swarm, mpsc::Receiver<(u64, LinkEvent)>) {
+    let rules =
+        FrameRules { topic: context.network.gossip_topic().into(), max_len: MAX_GOSSIP_LEN };
+    let (served, topics) =
+        (Served::only(context.network.clone(), Arc::default()), Topics::default());
+    let secrets = Secrets { served, contexts: vec![context.clone()] };
+    let kind = TopicKind::Membership(Admission::new(secrets, mpsc::channel(1).0, &topics).into());
+    Swarm::new(context, rules, kind, topics)
 }
 
 async fn endpoint() -> Endpoint {
@@ -102,7 +111,7 @@ async fn panic_rebuilds_mesh_and_rejoins_neighbours() {
 async fn full_queue_drops_messages_but_not_neighbour_events() {
     let (mut swarm, endpoint) = swarm().await;
     for n in 0..2 * MAX_EVENTS {
-        swarm.on_too_long(peer(), n.to_le_bytes().to_vec());
+        swarm.deliver_locally(peer(), n.to_le_bytes().to_vec());
     }
     swarm.receive(JOIN);
     assert_eq!(swarm.events.len(), MAX_EVENTS + 2);
@@ -126,11 +135,11 @@ async fn failed_dial_clears_queue_and_allows_redial() {
 }
 
 #[tokio::test]
-async fn late_neighbour_is_offered_announcements_only_in_a_handover() {
+async fn late_neighbour_is_offered_announcements_only_in_a_restart() {
     let contents: [&[u8]; 3] = [b"\0an announcement", b"\x01a leave", b"\x02a suspicion"];
-    for (is_in_handover, n_offered) in [(false, 0), (true, 2)] {
+    for (is_resuming, n_offered) in [(false, 0), (true, 2)] {
         let (mut swarm, endpoint) = swarm().await;
-        swarm.step(Input::Policy(MeshPolicy { is_in_handover, ..MeshPolicy::default() }));
+        swarm.step(Input::Policy(MeshPolicy { is_resuming, ..MeshPolicy::default() }));
         swarm.on_command(TopicCommand::Broadcast(b"\0to no neighbour".to_vec()));
         swarm.receive_from(SecretKey::from_bytes(&[2; 32]).public(), JOIN);
         contents.iter().for_each(|it| swarm.on_command(TopicCommand::Broadcast(it.to_vec())));
@@ -234,7 +243,11 @@ async fn leave_does_not_wait_for_flushed_link() {
     let there = endpoint().await;
     let accepting = async { there.accept().await.unwrap().await.unwrap() };
     let (connection, _accepted) = futures::join!(here.connect(there.addr(), ALPN), accepting);
-    swarm.open(there.id(), SharedConnection::new(connection.unwrap(), Topics::default()));
+    swarm.open(
+        there.id(),
+        SharedConnection::new(connection.unwrap(), Topics::default()),
+        swarm.config.topic,
+    );
     swarm.links.finish(|peer, _| *peer == there.id());
     let (link, event) = link_events.recv().await.unwrap();
     assert!(matches!(event, LinkEvent::Flushed), "{event:?}");
@@ -252,41 +265,43 @@ async fn crossed_dial_leaves_no_link_without_a_stream() {
     let (ours, unused) = futures::join!(here.connect(there.addr(), ALPN), accept(&there));
     let (_theirs, accepted) = futures::join!(there.connect(here.addr(), ALPN), accept(&here));
     swarm.pending.insert(there.id(), vec![JOIN.to_vec()]);
-    swarm.open(there.id(), SharedConnection::new(accepted, Topics::default()));
+    swarm.open(there.id(), SharedConnection::new(accepted, Topics::default()), swarm.config.topic);
     swarm.on_dialled(Ok(DialResult {
         peer: there.id(),
         kind: DialKind::Requested,
-        connection: ours.ok(),
+        connection: ours.ok().zip(Some(swarm.config.topic)),
     }));
     assert_eq!([1, 2].map(|link| swarm.links.peer_of(link)), [Some(there.id()), None]);
     unused.closed().await;
     futures::join!(here.close(), there.close());
 }
 
+/// A thief can plant its keys in shuffles, through a member that lags.
 #[tokio::test]
-async fn new_network_takes_over_only_the_connection_that_has_proved_its_secret() {
-    let mut ends = [endpoint().await, endpoint().await];
-    ends.sort_by_key(Endpoint::id);
-    let ([here, there], topics) = (ends, Topics::default());
-    let [mut old, mut other, mut new] = ["old", "other", "new"].map(|secret| {
-        let network = Network::derive("office", secret).unwrap();
-        let rules = FrameRules { topic: network.gossip_topic().into(), max_len: MAX_GOSSIP_LEN };
-        let context = Context { network, ..crate::testing::context(here.clone()) };
-        Swarm::new(context, rules, TopicKind::Membership, topics.clone())
-    });
-    let accepting = async { there.accept().await.unwrap().await.unwrap() };
-    let (connection, accepted) = futures::join!(here.connect(there.addr(), ALPN), accepting);
-    old.0.open(there.id(), SharedConnection::new(connection.unwrap(), topics));
-    let proof = new.0.context.network.prove(&there.id(), &here.id());
-    old.0.on_frame(there.id(), 1, InboundFrame::Notice(Notice::Entered(proof)));
-    for (swarm, n_dials) in [(&mut other.0, 1), (&mut new.0, 0)] {
-        swarm.request_neighbour(there.id(), Priority::High);
-        assert_eq!(swarm.dials.len(), n_dials);
-    }
-    drop(other);
-    old.0.leave(old.1).await;
-    let mut stream = crate::gossip::link::FrameReader::new(accepted.accept_uni().await.unwrap());
-    assert_eq!(stream.next().await.unwrap().unwrap(), new.0.config.topic.as_bytes());
-    assert!(new.0.links.connection(1).unwrap().connection().close_reason().is_none());
+async fn peer_that_a_message_names_gets_no_topic_id_without_a_proof() {
+    let ([here, there], network) =
+        ([endpoint().await, endpoint().await], Network::derive("office", "new").unwrap());
+    let book = crate::net::AddressBook::default();
+    here.address_lookup().unwrap().add(book.clone());
+    book.set(there.addr());
+    let context = Context { network, ..crate::testing::context(here.clone()) };
+    let (mut swarm, _link_events) = swarm_in(context);
+    swarm.receive(JOIN);
+    swarm.pending.clear();
+    swarm.dials.abort_all();
+    swarm.dials.detach_all();
+    // A `ForwardJoin` at the end of its walk, with an empty list of addresses.
+    swarm.receive(&[&[0, 1][..], there.id().as_bytes(), &[1, 2, 0, 0, 0]].concat());
+    let accepting = async {
+        let mut accepted = Vec::new();
+        while let Some(incoming) = there.accept().await {
+            accepted.extend(incoming.await);
+        }
+    };
+    let dialled = tokio::select! {
+        dialled = swarm.dials.join_next() => dialled.unwrap().unwrap(),
+        () = accepting => unreachable!("the endpoint is open"),
+    };
+    assert_eq!((dialled.peer, dialled.connection.is_none()), (there.id(), true));
     futures::join!(here.close(), there.close());
 }

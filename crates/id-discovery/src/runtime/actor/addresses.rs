@@ -2,7 +2,6 @@
 
 use id_core::{KeyringHint, gossip::Notice, membership::OwnFacts, overlay::Input};
 use id_proto::{
-    NetworkTag,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
     limits::MAX_ADDRS,
 };
@@ -12,23 +11,25 @@ use super::{Actor, by_id};
 use crate::runtime::config::address_policy;
 
 impl Actor {
-    pub(super) fn on_notice(&mut self, tag: NetworkTag, by: PublicKey, notice: Notice) {
+    pub(super) fn on_notice(&mut self, by: PublicKey, notice: Notice) {
         match notice {
             Notice::Referral(peers) => self.step(Input::Referral(peers)),
-            Notice::Digest(digest) => self.step_in(tag, Input::Digest(by, digest)),
+            Notice::Digest(digest) => self.step(Input::Digest(by, digest)),
             Notice::Forwarded => self.step(Input::Forwarded(by)),
             Notice::Full => self.step(Input::LimitReached(by)),
             Notice::Observed { addr, was_dialled } => {
                 self.step(Input::Observed { by, addr, was_dialled })
             }
             Notice::Roster(update) => self.note_keyring(KeyringHint::Update(by, update)),
-            Notice::Entered(proof) => self.step(Input::Proof(by, proof)),
             Notice::RollCall { .. } | Notice::Receipts { .. } => {
                 if let Some(secrets) = self.responder.secrets.get() {
                     secrets.roll_call.offer(by, notice);
                 }
             }
-            Notice::Degree(_) | Notice::Pace { .. } => {}
+            Notice::Degree(_)
+            | Notice::Pace { .. }
+            | Notice::Entered(_)
+            | Notice::Secrets { .. } => {}
         }
     }
 

@@ -54,8 +54,8 @@ impl Actor {
                 verdicts.count_unproven();
                 continue;
             }
-            let (tag, now) = (self.topic_of(signed), self.context.clock.now());
-            for effect in self.core.handle_in(tag, Input::Handed { signed, by }, now) {
+            let (tag, now) = (self.secret_of(signed), self.context.clock.now());
+            for effect in self.core.handle_under(tag, Input::Handed { signed, by }, now) {
                 match effect {
                     Output::Judged(verdict) => verdicts.count(verdict),
                     other => self.perform(other),
@@ -70,7 +70,7 @@ impl Actor {
     }
 
     /// Returns the accepted secret under which an announcement was made, or else the one in use.
-    fn topic_of(&self, signed: &[u8]) -> NetworkTag {
+    fn secret_of(&self, signed: &[u8]) -> NetworkTag {
         let tag = UnverifiedAnnouncement::decode(signed).ok().map(|it| it.claimed().network_tag);
         tag.filter(|tag| self.view.borrow().accepts(*tag)).unwrap_or(self.members().tag())
     }
@@ -79,13 +79,13 @@ impl Actor {
     /// Returns `None` for forged announcements, those of other networks and those of denied peers,
     /// which the core refuses with a more specific reason.
     fn unproven(&self, signed: &[u8]) -> Option<(&Context, SignedAnnouncement)> {
-        let context = &self.topic(self.topic_of(signed))?.context;
+        let context = &self.secret(self.secret_of(signed))?.context;
         if !context.network.is_private() {
             return None;
         }
         let announcement = UnverifiedAnnouncement::decode(signed).ok()?;
         let (peer, tag) = (announcement.claimed().node_id, announcement.claimed().network_tag);
-        let needs_proof = tag == context.network.tag()
+        let needs_proof = self.members().rules().check_held(&peer, tag).is_ok()
             && peer != context.endpoint.id()
             && context.access.admits(&peer)
             && !context.has_evidence(&peer);

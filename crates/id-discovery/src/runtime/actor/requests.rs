@@ -55,7 +55,6 @@ pub(crate) enum Outcome {
         answer: Result<UnverifiedAnnouncement, FailKind>,
     },
     Synced {
-        tag: NetworkTag,
         peer: PublicKey,
         route: Option<Route>,
         end: SyncEnd,
@@ -121,26 +120,24 @@ fn own_announcement(whoami: Whoami) -> Result<UnverifiedAnnouncement, FailKind> 
     UnverifiedAnnouncement::decode(own.bytes()).map_err(|_| FailKind::Protocol)
 }
 
-/// Runs `sync` only if `peer` passes admission. A peer that is known from the network of an older
-/// secret may no longer be a member.
-pub(super) async fn if_admitted(
-    context: Context,
+/// Runs [`sync`] under the first of the served `secrets` for which `peer` passes admission.
+pub(super) async fn sync_if_admitted(
+    secrets: Vec<Context>,
     peer: PublicKey,
-    sync: impl Future<Output = Outcome>,
+    reconciler: Reconciler,
+    page_sender: mpsc::Sender<SyncPage>,
 ) -> Outcome {
-    match Box::pin(context.admit(peer)).await {
-        Ok(()) => sync.await,
-        Err(kind) => Outcome::Synced {
-            tag: context.network.tag(),
-            peer,
-            route: None,
-            end: classify_failure(kind),
-        },
+    match Box::pin(Context::choose(secrets, peer)).await {
+        Ok(Context { endpoint, network, access, .. }) => {
+            let (tag, client) = (network.tag(), Client::new(endpoint).with_network(network));
+            Box::pin(sync(client, (tag, access), peer, reconciler, page_sender)).await
+        }
+        Err(kind) => Outcome::Synced { peer, route: None, end: classify_failure(kind) },
     }
 }
 
 /// Fetches the entries in which a peer's table differs.
-pub(super) async fn sync(
+async fn sync(
     client: Client,
     (tag, access): (NetworkTag, Access),
     peer: PublicKey,
@@ -157,7 +154,7 @@ pub(super) async fn sync(
     }
     let route = synced.as_ref().ok().copied();
     let end = synced.map_or_else(|error| classify_failure(error.kind), |_| SyncEnd::Complete);
-    Outcome::Synced { tag, peer, route, end }
+    Outcome::Synced { peer, route, end }
 }
 
 /// Requests tag sets, and sends each page and the end to the actor.

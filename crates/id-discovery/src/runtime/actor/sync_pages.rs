@@ -34,11 +34,11 @@ impl Actor {
     pub(super) async fn on_sync_page(&mut self, sync: SyncPage) {
         let started = Instant::now();
         if !sync.matching.is_empty() {
-            self.step_in(sync.tag, Input::Matching { by: sync.by, ranges: sync.matching });
+            self.step_under(sync.tag, Input::Matching { by: sync.by, ranges: sync.matching });
         }
         for (n, item) in (1..).zip(&sync.entries) {
             yield_periodically(n).await;
-            self.step_in(sync.tag, Input::Told { item, by: sync.by });
+            self.step_under(sync.tag, Input::Told { item, by: sync.by });
         }
         let rest = match self.members().throttles_sync(&sync.by) {
             true => MAX_PAGE_DELAY.min(started.elapsed() * PAGE_DELAY_FACTOR),

@@ -3,20 +3,18 @@
 use std::{
     collections::BTreeSet,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
 use id_client::{AddressPolicy, default_route};
 use id_core::{
-    Counts, Role,
+    Counts, Role, Served,
     keyring::Restrictions,
     membership::{
-        Checkpoints, Membership, MembershipConfig, OwnFacts, PeerIps, SavedPeer, TopicPlan,
-        floor_without_record,
+        Checkpoints, Membership, MembershipConfig, OwnFacts, PeerIps, floor_without_record,
     },
     overlay::{Core, Input},
 };
-use id_proto::{NetworkTag, SignedAnnouncement, iroh_base::EndpointAddr};
+use id_proto::{NetworkTag, iroh_base::EndpointAddr};
 use iroh::Endpoint;
 use tokio::{
     sync::{mpsc, watch},
@@ -41,6 +39,7 @@ use crate::{
         EventSender, Host, NodeConfig, NodeError,
         actor::{Actor, FIRST_SAVE_DELAY, Published, ServedSecrets, Sources, by_id, warn_if_taken},
     },
+    store::data_dir::SavedPeers,
 };
 
 /// Capacity of the actor's command queue. Origin: a guess; a command takes microseconds.
@@ -94,7 +93,7 @@ impl Instance {
         let hubs = host.addresses.hubs.for_network();
         let own = hubs.own(endpoint.addr());
         let here = hubs.restrict(policy.clone().open(&own));
-        let remembered = remembered_peers(&config, &options);
+        let SavedPeers { remembered, holders, known, ips } = saved_peers(&config, &options);
         let addrs = remembered.iter().map(|peer| here.select(peer.endpoint_addr()));
         let remembered_addrs: Vec<_> = addrs.chain(options.through.iter().cloned()).collect();
         let addrs = config.announce_addrs.select(&own, config.network.is_private());
@@ -106,7 +105,8 @@ impl Instance {
         membership.begin_with_tags(config.tags.clone(), clock.now());
         let mut first = membership.take_outputs();
         membership.remember(remembered.clone(), clock.now());
-        let (known, ips) = known_peers(&config, &options, clock.now().unix);
+        let with_age = |(peer, state, since)| (peer, state, clock.now().unix.saturating_sub(since));
+        let known = known.into_iter().map(with_age).collect();
         membership.begin_with_known(known, config.network.is_private(), clock.now());
         set_up_exemptions(&config, &ips, &remembered_addrs);
         membership.note_ips(ips);
@@ -185,12 +185,15 @@ impl Instance {
         let (page_sender, pages) = mpsc::channel(MAX_PAGES);
         let published = Published::default();
         let (served, contexts) = (published.served.subscribe(), published.contexts.subscribe());
+        let secrets = Served::only(config.network.clone(), context.access.list());
         let mut actor = Actor {
             core: Core::new(membership, config.network.clone(), rand::random(), clock.now().mono),
             host: host.clone(),
             facts,
             name: config.name.clone(),
-            topics: Vec::new(),
+            served: secrets.clone(),
+            secrets: Vec::new(),
+            topic: Default::default(),
             published,
             responder,
             bootstrap: sources,
@@ -225,14 +228,9 @@ impl Instance {
             operator_requests,
             found,
         };
-        let access = context.access.list();
-        actor.set_topics(&[TopicPlan {
-            network: config.network,
-            access,
-            is_confined: false,
-            is_removed: false,
-        }]);
-        remembered.iter().for_each(|peer| actor.note_listed(peer));
+        actor.serve(secrets);
+        actor.subscribe();
+        holders.iter().for_each(|peer| actor.note_listed(peer));
         // Apply the restrictions before the configured access list, so that the effective list
         // never admits a restricted peer in between.
         for input in
@@ -316,23 +314,14 @@ async fn count_blobs(blobs: Blobs, commands: mpsc::Sender<crate::runtime::Comman
 /// view.
 const MAX_REMEMBERED: usize = 30;
 
-/// Returns the saved peers of the last run, the most reliable first.
-fn remembered_peers(config: &NodeConfig, options: &StartOptions) -> Vec<SignedAnnouncement> {
-    let remembered = config.data_dir.iter().flat_map(|dir| dir.peers_of(&options.tags));
-    let remembered = remembered.filter(|peer| config.membership.access.admits(&peer.node_id));
-    remembered.take(MAX_REMEMBERED).collect()
-}
-
-/// Returns the saved peers of the last run, with their state and its age, and their addresses.
-fn known_peers(
-    config: &NodeConfig,
-    options: &StartOptions,
-    unix: Duration,
-) -> (Vec<SavedPeer>, PeerIps) {
-    let (known, ips) =
-        config.data_dir.as_ref().map(|dir| dir.known_of(&options.tags)).unwrap_or_default();
-    let with_age = |(peer, state, since)| (peer, state, unix.saturating_sub(since));
-    (known.into_iter().map(with_age).collect(), ips)
+/// Returns the saved peers of the last run.
+fn saved_peers(config: &NodeConfig, options: &StartOptions) -> SavedPeers {
+    let mut saved =
+        config.data_dir.as_ref().map(|dir| dir.saved_peers_of(&options.tags)).unwrap_or_default();
+    saved.remembered.retain(|peer| config.membership.access.admits(&peer.node_id));
+    saved.remembered.truncate(MAX_REMEMBERED);
+    saved.holders.retain(|peer| saved.remembered.iter().any(|it| it.node_id == peer.node_id));
+    saved
 }
 
 fn membership(

@@ -50,6 +50,16 @@ pub(super) fn load(path: &Path, verified: &Verified<'_>) -> (Vec<NetworkPeer>, P
     (peers, ips)
 }
 
+/// Returns the network that has saved the first peer. Never renames the file.
+pub(super) fn network_tag(path: &Path) -> Option<NetworkTag> {
+    let bytes = super::files::read_bounded(path, MAX_LEN).ok()??;
+    let (_version, items) = verify_checksum(&bytes)?.split_first()?;
+    match postcard::take_from_bytes::<(&str, u64, &[u8])>(items).ok()?.0 {
+        (SECTION, _, tag) => tag.try_into().ok().map(NetworkTag),
+        (_, _, peer) => Some(Verified::default().decode(peer)?.network_tag),
+    }
+}
+
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) fn encode<'a>(
     known: impl Iterator<Item = (&'a SignedAnnouncement, SavedState, Duration)>,

@@ -1,6 +1,10 @@
 //! Peers saved for the next run. All networks share the files `peers` and `known`.
 
-use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::PoisonError,
+    time::Duration,
+};
 
 use id_core::membership::{PeerIps, SavedState};
 use id_proto::{NetworkTag, SignedAnnouncement};
@@ -15,14 +19,42 @@ pub(super) struct PeerCache {
     ips: BTreeMap<NetworkTag, PeerIps>,
 }
 
+/// The peers that one network has saved in the last run.
+#[derive(Debug, Default)]
+pub(crate) struct SavedPeers {
+    /// The peers to join through, most reliable first.
+    pub(crate) remembered: Vec<SignedAnnouncement>,
+    /// The live and departed peers.
+    pub(crate) known: Vec<KnownPeer>,
+    /// The announcements of `known` that have the tag of the secret that was in use then. Any other
+    /// tag shows nothing about the secrets of its author, because it may have been borrowed.
+    pub(crate) holders: Vec<SignedAnnouncement>,
+    pub(crate) ips: PeerIps,
+}
+
 impl DataDir {
-    /// Loads the last run's peers with any of `tags`, most reliable first. They are saved again
-    /// under `tags[0]`.
-    pub(crate) fn peers_of(&self, tags: &[NetworkTag]) -> Vec<SignedAnnouncement> {
-        let mut peers = self.load_peers();
-        peers.retain(|peer| tags.contains(&peer.network_tag));
-        self.peer_cache().peers.insert(tags[0], peers.clone());
-        peers
+    /// Loads the peers that the last run has saved under any of `tags`. They are saved again under
+    /// `tags[0]`. A corrupt file is renamed.
+    pub(crate) fn saved_peers_of(&self, tags: &[NetworkTag]) -> SavedPeers {
+        let mut remembered = self.load_peers();
+        // This spares the second file the verification of the same announcements.
+        self.peer_cache().peers.insert(tags[0], remembered.clone());
+        let (mut saved, ips) = self.with_verified(|it| known::load(&self.path.join(KNOWN), it));
+        saved.retain(|(network, _)| tags.contains(network));
+        let holders = saved.iter().filter(|(network, (peer, ..))| peer.network_tag == *network);
+        let holders = holders.map(|(_, (peer, ..))| peer.clone()).collect();
+        let known: Vec<_> = saved.into_iter().map(|(_, peer)| peer).collect();
+        // Only `known` tells which network has saved an announcement with an unknown tag.
+        let listed: BTreeSet<_> =
+            known.iter().map(|(peer, ..)| (peer.node_id, peer.network_tag)).collect();
+        remembered.retain(|it| {
+            tags.contains(&it.network_tag) || listed.contains(&(it.node_id, it.network_tag))
+        });
+        let mut peer_cache = self.peer_cache();
+        peer_cache.peers.insert(tags[0], remembered.clone());
+        peer_cache.known.insert(tags[0], known.clone());
+        peer_cache.ips.insert(tags[0], ips.clone());
+        SavedPeers { remembered, known, holders, ips }
     }
 
     /// Saves one network's peers, most reliable first. Networks share the file's capacity evenly.
@@ -40,17 +72,6 @@ impl DataDir {
             interleave(peer_cache.peers.values()).take(files::MAX_PEERS).cloned().collect();
         drop(peer_cache);
         self.save_peers(&peers)
-    }
-
-    /// Loads the live and departed peers that any of `tags` has saved. A corrupt file is renamed.
-    pub(crate) fn known_of(&self, tags: &[NetworkTag]) -> (Vec<KnownPeer>, PeerIps) {
-        let (saved, ips) = self.with_verified(|it| known::load(&self.path.join(KNOWN), it));
-        let saved = saved.into_iter().filter(|(network, _)| tags.contains(network));
-        let known: Vec<_> = saved.map(|(_, peer)| peer).collect();
-        let mut peer_cache = self.peer_cache();
-        peer_cache.known.insert(tags[0], known.clone());
-        peer_cache.ips.insert(tags[0], ips.clone());
-        (known, ips)
     }
 
     /// Saves one network's live and departed peers. Peers beyond the limit are dropped.
@@ -145,8 +166,8 @@ mod tests {
         let data = DataDir::open(dir.path()).unwrap();
         let saved = known.iter().rev().map(|(peer, state, since)| (peer, *state, *since));
         data.save_known_of(new.tag(), saved, PeerIps::new()).unwrap();
-        assert_eq!(data.known_of(&[new.tag()]).0, known);
-        assert_eq!(data.known_of(&[other.tag()]).0, []);
+        assert_eq!(data.saved_peers_of(&[new.tag()]).known, known);
+        assert_eq!(data.saved_peers_of(&[other.tag()]).known, []);
     }
 
     #[test]
@@ -162,11 +183,17 @@ mod tests {
         data.save_known_of(old.tag(), saved, PeerIps::new()).unwrap();
         drop(data);
         let data = DataDir::open(dir.path()).unwrap();
-        assert_eq!(data.peers_of(&[old.tag()]), many(&old)[..files::MAX_PEERS / 2]);
-        assert_eq!(data.peers_of(&[new.tag()]), many(&new)[..files::MAX_PEERS / 2]);
-        assert!(data.known_of(&[new.tag()]).0.is_empty());
         assert_eq!(
-            data.known_of(&[new.tag(), old.tag()]).0,
+            data.saved_peers_of(&[old.tag()]).remembered,
+            many(&old)[..files::MAX_PEERS / 2]
+        );
+        assert_eq!(
+            data.saved_peers_of(&[new.tag()]).remembered,
+            many(&new)[..files::MAX_PEERS / 2]
+        );
+        assert!(data.saved_peers_of(&[new.tag()]).known.is_empty());
+        assert_eq!(
+            data.saved_peers_of(&[new.tag(), old.tag()]).known,
             gone,
             "the new secret replaces the old"
         );

@@ -152,7 +152,7 @@ impl Noted {
             announcement = complete.ok_or("invalid tag_set: the announcement does not sign it")?;
         }
         let node_id = announcement.node_id;
-        if announcement.network_tag != frame.network_tag {
+        if announcement.network_tag != frame.network_tag && !frame.is_private {
             return Err("an announcement of another network".to_owned());
         }
         if announcement.timestamp_secs > now_unix_secs.saturating_add(MAX_CLOCK_SKEW.as_secs()) {

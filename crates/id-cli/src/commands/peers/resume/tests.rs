@@ -44,6 +44,7 @@ fn header() -> Header {
 
 fn frame(network: &MemoryNetwork) -> Frame {
     Frame {
+        is_private: false,
         seeds: BTreeSet::from([network.id(0)]),
         max_peers: limits().max_peers.get(),
         network_tag: Network::public().tag(),

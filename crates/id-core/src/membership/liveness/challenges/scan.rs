@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use id_proto::{IdPrefix, NetworkTag, iroh_base::PublicKey};
+use id_proto::{IdPrefix, iroh_base::PublicKey};
 
 use super::{Challenge, STAGE_STEPS, Stage};
 use crate::membership::{
-    ConfiguredPeers, Entry, Participation, Table, Topic,
+    ConfiguredPeers, Entry, Participation, Table,
     liveness::{Liveness, Situation, watch_graph::WatchGraph},
     peers::Records,
     table::tombstones::MAX_DEPARTED,
@@ -26,8 +26,7 @@ pub(in crate::membership) struct Survey {
 pub(in crate::membership) struct Scope<'a> {
     /// Whether a peer without a live watcher is challenged.
     pub(in crate::membership) can_judge: bool,
-    /// Selects the topics whose peers are challenged even if they name live watchers.
-    pub(in crate::membership) is_abandoned: &'a dyn Fn(NetworkTag) -> bool,
+
     pub(in crate::membership) configured: &'a ConfiguredPeers,
 }
 
@@ -41,7 +40,7 @@ impl Liveness {
         &mut self,
         table: &Table,
         records: &Records,
-        topics: &[Topic],
+
         now: Duration,
     ) -> Option<Survey> {
         self.challenges
@@ -52,11 +51,8 @@ impl Liveness {
         let alive =
             records.reachable(table).filter(|it| !self.suspicions.is_suspect(&it.node_id()));
         let alive: Vec<_> = alive.cloned().collect();
-        let copies = topics.iter().filter(|it| !it.is_removed).flat_map(|it| it.copies.values());
-        let is_alive =
-            |it: &&Arc<Entry>| alive.binary_search_by_key(&it.node_id(), |it| it.node_id()).is_ok();
-        let links = alive.iter().chain(copies.filter(is_alive));
-        let links: Vec<_> = links.map(|it| (prefix(it), it.watchers.unwrap_or_default())).collect();
+        let links: Vec<_> =
+            alive.iter().map(|it| (prefix(it), it.watchers.unwrap_or_default())).collect();
         Some(Survey { graph: WatchGraph::new(IdPrefix::from(&self.me), &links), alive })
     }
 
@@ -64,7 +60,7 @@ impl Liveness {
     pub(in crate::membership) fn scan(
         &mut self,
         Survey { alive, mut graph }: Survey,
-        Scope { can_judge, is_abandoned, configured }: Scope<'_>,
+        Scope { can_judge, configured }: Scope<'_>,
         cx: &Situation<'_>,
     ) {
         let me = IdPrefix::from(&self.me);
@@ -85,8 +81,7 @@ impl Liveness {
         let mut turns = BTreeMap::new();
         for entry in cx.table.iter() {
             let peer = entry.node_id();
-            let is_watched = graph.is_connected(prefix(entry))
-                && (!is_abandoned(entry.tag()) || cx.neighbours.is_heard(&peer));
+            let is_watched = graph.is_connected(prefix(entry));
             if self.suspicions.is_suspect(&peer) || !is_watched && can_judge {
                 turns.insert(
                     peer,

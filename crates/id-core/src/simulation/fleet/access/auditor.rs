@@ -232,7 +232,7 @@ impl Observer for Auditor {
         let Some(process) = &world.machines[at].process else { return };
         // `revoke` counts a node that announces the new keyring as one that has saved it.
         let announced =
-            process.secrets.keyring().filter(|it| Some(it.version) == process.announced);
+            process.secrets.keyring().filter(|_| process.secrets.unsaved_secrets().is_empty());
         let is_announced = |it: &&Order| {
             announced.is_some_and(|keyring| keyring.excluded.contains(&self.key_of(world, **it)))
         };

@@ -1,4 +1,4 @@
-//! Reads each host's tables at every tick, as scripts and programs would.
+//! Reads each host's table at every tick, as scripts and programs would.
 //!
 //! The invariant: a list that the host reports as complete contains every peer that the host has
 //! listed before, even in an earlier run, and that has stayed up and reachable since.
@@ -15,7 +15,7 @@ pub(super) struct Reader {
     expected: Vec<bool>,
     /// Since when the host could have dialled each peer, whether or not its node ran.
     pub(super) routes: Vec<Option<Duration>>,
-    /// The last unfiltered view in which no expected peer was missing. It is not checked again.
+    /// The last view in which no expected peer was missing. It is not checked again.
     checked: Option<Arc<View>>,
 }
 
@@ -28,44 +28,31 @@ impl Reader {
 impl Checker<'_> {
     pub(super) fn check_answers(&mut self, id: Id) -> Judgement {
         let host = &self.cluster.hosts[id];
-        let whole = host.view().expect("the host runs").clone();
-        if self.readers[id]
-            .checked
-            .replace(whole.clone())
-            .is_some_and(|it| Arc::ptr_eq(&it, &whole))
+        let view = host.view().expect("the host runs").clone();
+        if self.readers[id].checked.replace(view.clone()).is_some_and(|it| Arc::ptr_eq(&it, &view))
         {
             return Ok(());
         }
-        let parts = host
-            .topics()
-            .iter()
-            .filter_map(|tag| Some((whole.under(*tag, |_| false)?, Some(*tag))));
-        let parts = parts.filter(|(it, _)| !Arc::ptr_eq(it, &whole));
-        for (table, secret) in [(whole.clone(), None)].into_iter().chain(parts) {
-            let mut missing = Vec::new();
-            for (peer, is_expected) in self.readers[id].expected.iter_mut().enumerate() {
-                match table.entry(&self.cluster.key(peer)) {
-                    Some(_) => *is_expected = true,
-                    None if *is_expected => missing.push(peer),
-                    None => {}
-                }
+        let mut missing = Vec::new();
+        for (peer, is_expected) in self.readers[id].expected.iter_mut().enumerate() {
+            match view.entry(&self.cluster.key(peer)) {
+                Some(_) => *is_expected = true,
+                None if *is_expected => missing.push(peer),
+                None => {}
             }
-            // A client with only one secret is told the number of peers under other secrets.
-            missing.retain(|peer| whole.entry(&self.cluster.key(*peer)).is_none());
-            if missing.is_empty() {
-                continue;
-            }
-            let is_changing = secret.is_some_and(|tag| whole.is_changing_for(tag, &[]));
-            if host.listing(self.now()).doubt().is_some() || is_changing {
-                self.readers[id].checked = None;
-                continue;
-            }
-            let reachable = self.reachable_across_restarts(id);
-            for peer in missing {
-                let is_excused = !reachable[peer] || self.was_blocked([id, peer]);
-                require(is_excused, Broken::ShortAnswer, || format!("n{id} omits n{peer}"))?;
-                self.readers[id].expected[peer] = false;
-            }
+        }
+        if missing.is_empty() {
+            return Ok(());
+        }
+        if host.listing(self.now()).doubt().is_some() {
+            self.readers[id].checked = None;
+            return Ok(());
+        }
+        let reachable = self.reachable_across_restarts(id);
+        for peer in missing {
+            let is_excused = !reachable[peer] || self.was_blocked([id, peer]);
+            require(is_excused, Broken::ShortAnswer, || format!("n{id} omits n{peer}"))?;
+            self.readers[id].expected[peer] = false;
         }
         Ok(())
     }

@@ -1,14 +1,9 @@
 //! Bounds the time for which readers are refused. A node that never answered would never be wrong.
 //!
-//! - A node that has a neighbour's table is joining for at most 10 s. It may take 30 s only while a
-//!   peer that it misses can still appear: that peer runs, another host has listed it, or the secret
-//!   has been changing.
-//! - A client that has only the secret in use waits for at most 10 s after the node's topics have
-//!   last changed.
+//! A node that has a neighbour's table is joining for at most 10 s. It may take 30 s only while a
+//! peer that it misses can still appear: that peer runs, or another host has listed it.
 
 use std::{sync::Arc, time::Duration};
-
-use id_proto::{NetworkTag, iroh_base::PublicKey};
 
 use super::{Broken, Checker, Judgement};
 use crate::{View, simulation::Id};
@@ -19,15 +14,10 @@ const DISPUTED_WAIT: Duration = Duration::from_millis(30_200);
 /// How long before its table a node may have received the evidence for a longer wait.
 const SYNC_TIME: Duration = Duration::from_secs(5);
 
-/// The peers and the neighbours that a node has in each topic.
-type Topics = Vec<(NetworkTag, Vec<PublicKey>, Vec<PublicKey>)>;
-
 pub(super) struct Refusals {
     waits: Vec<Wait>,
     /// When another host last listed each dead host.
     listed_at: Vec<Duration>,
-    /// When a host was last in the topics of several secrets.
-    changing_at: Duration,
     /// The first refusal that has lasted too long. The history goes on, so that it can be scored.
     pub(super) verdict: Judgement,
 }
@@ -39,14 +29,12 @@ struct Wait {
     served: Option<Arc<View>>,
     /// Since when the host has had a neighbour's table.
     has_table_since: Option<Duration>,
-    /// While a client with a ticket is refused: the topics, and when they last changed.
-    topics: Option<(Topics, Duration)>,
 }
 
 impl Refusals {
     pub(super) fn new(n_hosts: usize) -> Self {
         let (waits, listed_at) = (vec![Wait::default(); n_hosts], vec![Duration::ZERO; n_hosts]);
-        Self { waits, listed_at, changing_at: Duration::ZERO, verdict: Ok(()) }
+        Self { waits, listed_at, verdict: Ok(()) }
     }
 
     /// Returns whether a running host refused a reader at the last tick.
@@ -63,62 +51,40 @@ impl Checker<'_> {
                 self.refusals.listed_at[dead] = now;
             }
         }
-        if self.cluster.hosts.iter().any(|it| it.topics().len() > 1) {
-            self.refusals.changing_at = now;
-        }
         for id in 0..n {
             if self.awake_since[id].is_none() {
                 self.refusals.waits[id] = Wait::default();
-            } else if let Some(reader) =
-                self.overdue_reader(id).filter(|_| self.refusals.verdict.is_ok())
-            {
-                let what = format!("at {now:?}, n{id} still refuses {reader}");
+            } else if self.is_overdue(id) && self.refusals.verdict.is_ok() {
+                let what = format!("at {now:?}, n{id} still refuses its readers");
                 self.refusals.verdict = Err((Broken::Refusal, what));
             }
         }
     }
 
-    /// Updates the waits of a host's readers, and describes the one that has lasted too long.
-    fn overdue_reader(&mut self, id: Id) -> Option<&'static str> {
+    /// Updates the wait of a host's readers, and returns whether it has lasted too long.
+    fn is_overdue(&mut self, id: Id) -> bool {
         let (now, host) = (self.now(), &self.cluster.hosts[id]);
         let (view, wait) = (host.view().expect("the host runs"), &mut self.refusals.waits[id]);
         if wait.served.as_ref().is_some_and(|it| Arc::ptr_eq(it, view)) {
-            return None;
+            return false;
         }
         let doubt = host.listing(now).doubt();
-        let is_changing = view.is_changing_for(view.own.network_tag, &[]);
-        wait.served = (doubt.is_none() && !is_changing).then(|| view.clone());
+        wait.served = doubt.is_none().then(|| view.clone());
         wait.has_table_since = view.has_joined().then(|| wait.has_table_since.unwrap_or(now));
-        // A starved host runs its timers late.
-        let topics =
-            (is_changing && self.fit_since[id].is_some()).then(|| topics_of(view, host.topics()));
-        let unchanged = wait.topics.take().filter(|(old, _)| Some(old) == topics.as_ref());
-        wait.topics = unchanged.or(topics.map(|it| (it, now)));
-        if wait.topics.as_ref().is_some_and(|(_, since)| now > *since + USUAL_WAIT) {
-            return Some("a ticket");
-        }
-        let since = wait.has_table_since.filter(|_| doubt.is_some_and(|it| it.is_joining()))?;
-        let is_overdue = now > since + DISPUTED_WAIT
-            || now > since + USUAL_WAIT && !self.may_appear(id, since.saturating_sub(SYNC_TIME));
-        is_overdue.then_some("its own readers")
+        let since = wait.has_table_since.filter(|_| doubt.is_some_and(|it| it.is_joining()));
+        since.is_some_and(|since| {
+            now > since + DISPUTED_WAIT
+                || now > since + USUAL_WAIT && !self.may_appear(id, since.saturating_sub(SYNC_TIME))
+        })
     }
 
     /// Returns whether the host has had a reason since `since` to expect a peer that it misses.
     fn may_appear(&self, id: Id, since: Duration) -> bool {
         let mut missing =
             (0..self.pairs.len()).filter(|it| *it != id && self.pairs[id][*it].listed.is_none());
-        self.refusals.changing_at >= since
-            || missing.any(|peer| {
-                self.died_at[peer].is_none_or(|at| at >= since) && !self.is_revoked(peer, id)
-                    || self.refusals.listed_at[peer] >= since
-            })
+        missing.any(|peer| {
+            self.died_at[peer].is_none_or(|at| at >= since) && !self.is_revoked(peer, id)
+                || self.refusals.listed_at[peer] >= since
+        })
     }
-}
-
-fn topics_of(view: &Arc<View>, tags: &[NetworkTag]) -> Topics {
-    let of = |tag: &NetworkTag| {
-        let part = view.under(*tag, |_| false)?;
-        Some((*tag, part.entries.iter().map(|it| it.node_id()).collect(), part.neighbours.clone()))
-    };
-    tags.iter().filter_map(of).collect()
 }

@@ -143,6 +143,7 @@ fn start_on(storage: impl FnOnce(MockDht) -> MockDht) -> Running {
     let search = Search::new(records, Role::Member, view, clock.now().mono, rand::random());
     let (line, status) = watch::channel("starting".to_owned());
     let state = crate::bootstrap::dht::State {
+        narrow: Arc::new(|view| Some(view.clone())),
         line,
         contact: watch::Sender::default(),
         core: mpsc::channel(1).0,
