@@ -16,9 +16,6 @@ use std::{
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-/// The versions that keep a table for each secret, and drop its peers without logging them.
-const TABLE_PER_SECRET: [&str; 5] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
-
 /// One line of the log that is about peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
@@ -48,20 +45,8 @@ pub struct Log {
     reader: BufReader<File>,
     unfinished_line: String,
     entries: Vec<Entry>,
-    table: Table,
-}
-
-/// The peers that the node lists, each with the networks in which it is listed. Each secret counts
-/// as a network, so there are several during a secret rotation.
-#[derive(Debug, Default)]
-struct Table {
-    peers: BTreeMap<String, BTreeSet<String>>,
-    /// The networks that the node is in. `networks_since` is the time at which this set last
-    /// changed.
-    networks: BTreeSet<String>,
-    networks_since: Option<SystemTime>,
-    /// Whether all networks share one table, which a change of the secret leaves as it is.
-    is_shared: bool,
+    /// The peers that the node lists.
+    table: BTreeSet<String>,
 }
 
 impl Log {
@@ -73,7 +58,7 @@ impl Log {
             reader: BufReader::new(file),
             unfinished_line: String::new(),
             entries: Vec::new(),
-            table: Table::default(),
+            table: BTreeSet::new(),
         })
     }
 
@@ -88,9 +73,13 @@ impl Log {
             if !self.unfinished_line.ends_with('\n') {
                 break;
             }
-            if let Some((at, line)) = parse(&self.unfinished_line) {
-                let events = self.table.apply(at, line);
-                self.entries.extend(events.into_iter().map(|event| Entry { at, event }));
+            if let Some((at, event)) = parse(&self.unfinished_line) {
+                let is_news = match &event {
+                    Event::Added(peer) => self.table.insert(peer.clone()),
+                    Event::Removed(peer) => self.table.remove(peer),
+                    Event::NeighbourUp | Event::NeighbourDown => true,
+                };
+                self.entries.extend(is_news.then_some(Entry { at, event }));
             }
             self.unfinished_line.clear();
         }
@@ -155,19 +144,12 @@ impl Log {
 
     /// How many peers the table holds.
     pub fn n_held(&self) -> usize {
-        self.table.peers.len()
-    }
-
-    /// If the node is in exactly one network, returns that network and the time since which it has
-    /// been the only one.
-    pub fn alone_in(&self) -> Option<(&str, SystemTime)> {
-        let [only] = &self.table.networks.iter().collect::<Vec<_>>()[..] else { return None };
-        Some((only, self.table.networks_since?))
+        self.table.len()
     }
 
     /// If the table holds all `wanted` peers, returns the time at which the last of them was added.
     pub fn holds_since(&self, wanted: &BTreeSet<String>) -> Option<SystemTime> {
-        if !wanted.iter().all(|peer| self.table.peers.contains_key(peer)) {
+        if !wanted.iter().all(|peer| self.table.contains(peer)) {
             return None;
         }
         let last = self
@@ -180,7 +162,7 @@ impl Log {
 
     /// Returns the time at which `peer` was last removed, or `None` if it is listed or never was.
     pub fn lacks_since(&self, peer: &str) -> Option<SystemTime> {
-        if self.table.peers.contains_key(peer) {
+        if self.table.contains(peer) {
             return None;
         }
         let last = self
@@ -214,62 +196,8 @@ pub fn tail(path: &Path) -> String {
     lines[lines.len().saturating_sub(LINES)..].join("\n")
 }
 
-/// The content of a relevant log line.
-#[derive(Debug)]
-enum Line {
-    Neighbour(Event),
-    Added { peer: String, network: String },
-    Removed { peer: String, network: String },
-    NetworkJoined(String),
-    NetworkLeft(String),
-    Started { version: String },
-}
-
-impl Table {
-    /// Applies a log line, and returns the resulting events for the union of all networks' tables.
-    fn apply(&mut self, at: SystemTime, line: Line) -> Vec<Event> {
-        match line {
-            Line::Neighbour(event) => vec![event],
-            Line::Started { version } => {
-                self.is_shared = !version.split('+').any(|it| TABLE_PER_SECRET.contains(&it));
-                Vec::new()
-            }
-            Line::Added { peer, network } => {
-                let networks = self.peers.entry(peer.clone()).or_default();
-                networks.insert(network);
-                if networks.len() == 1 { vec![Event::Added(peer)] } else { Vec::new() }
-            }
-            Line::Removed { peer, network } => Vec::from_iter(self.remove(peer, &network)),
-            Line::NetworkJoined(network) => {
-                self.networks.insert(network);
-                self.networks_since = Some(at);
-                Vec::new()
-            }
-            Line::NetworkLeft(network) => {
-                self.networks.remove(&network);
-                self.networks_since = Some(at);
-                if self.is_shared {
-                    return Vec::new();
-                }
-                let peers: Vec<_> = self.peers.keys().cloned().collect();
-                peers.into_iter().filter_map(|peer| self.remove(peer, &network)).collect()
-            }
-        }
-    }
-
-    /// Removes a peer from one network. Returns an event if it is in no other.
-    fn remove(&mut self, peer: String, network: &str) -> Option<Event> {
-        let networks = self.peers.get_mut(&peer)?;
-        networks.remove(network);
-        (self.is_shared || networks.is_empty()).then(|| {
-            self.peers.remove(&peer);
-            Event::Removed(peer)
-        })
-    }
-}
-
 /// Parses one log line. Returns `None` if the line is irrelevant or malformed.
-fn parse(line: &str) -> Option<(SystemTime, Line)> {
+fn parse(line: &str) -> Option<(SystemTime, Event)> {
     // Most lines are about something else, and this is cheaper than parsing them.
     if !line.contains("\"event\"") {
         return None;
@@ -277,20 +205,15 @@ fn parse(line: &str) -> Option<(SystemTime, Line)> {
     let line: Value = serde_json::from_str(line).ok()?;
     let at = parse_timestamp(line.get("timestamp")?.as_str()?)?;
     let fields = line.get("fields")?;
-    let field = |name| fields.get(name).and_then(Value::as_str).map(str::to_owned);
-    // The field `network` is optional.
-    let (peer, network) = (field("peer"), field("network").unwrap_or_default());
-    let line = match fields.get("event")?.as_str()? {
-        "neighbour_up" => Line::Neighbour(Event::NeighbourUp),
-        "neighbour_down" => Line::Neighbour(Event::NeighbourDown),
-        "peer_added" => Line::Added { peer: peer?, network },
-        "peer_removed" => Line::Removed { peer: peer?, network },
-        "started" => Line::Started { version: field("version")? },
-        "serving" => Line::NetworkJoined(network),
-        "network_left" => Line::NetworkLeft(network),
+    let peer = || fields.get("peer").and_then(Value::as_str).map(str::to_owned);
+    let event = match fields.get("event")?.as_str()? {
+        "neighbour_up" => Event::NeighbourUp,
+        "neighbour_down" => Event::NeighbourDown,
+        "peer_added" => Event::Added(peer()?),
+        "peer_removed" => Event::Removed(peer()?),
         _ => return None,
     };
-    Some((at, line))
+    Some((at, event))
 }
 
 /// Reads `2026-11-20T10:00:00.123456Z`: RFC 3339 in UTC, which is the only form that nodes write.
@@ -371,37 +294,6 @@ mod tests {
         let log =
             log_of(&[&begin[..], &[removed(3, "b"), added(4, "b"), removed(5, "b")]].concat());
         assert_eq!(log.removed_after(at(2)).collect::<Vec<_>>(), ["b", "b"]);
-    }
-
-    #[test]
-    fn peer_in_two_networks_is_there_until_it_is_gone_from_both() {
-        let of = |second, event: &str, network: &str| {
-            line(second, &format!(r#""event":"{event}","peer":"a","network":"{network}""#))
-        };
-        let log = log_of(&[
-            of(0, "serving", "old"),
-            of(1, "peer_added", "old"),
-            of(2, "serving", "new"),
-            of(3, "peer_added", "new"),
-            of(4, "peer_removed", "old"),
-            of(5, "network_left", "old"),
-            of(7, "peer_removed", "new"),
-        ]);
-        assert_eq!(log.listed(at(9))["a"], [at(1)..at(7)]);
-        assert_eq!(log.alone_in(), Some(("new", at(5))));
-    }
-
-    #[test]
-    fn shared_table_keeps_peers_when_a_network_is_left() {
-        for (version, end) in [("0.1.4+3004dad", 2), ("0.1.5+0000000", 3)] {
-            let log = log_of(&[
-                line(0, &format!(r#""event":"started","version":"{version}""#)),
-                line(1, r#""event":"peer_added","peer":"a","network":"old""#),
-                line(2, r#""event":"network_left","network":"old""#),
-                line(3, r#""event":"peer_removed","peer":"a","network":"new""#),
-            ]);
-            assert_eq!(log.listed(at(9))["a"], [at(1)..at(end)], "{version}");
-        }
     }
 
     #[test]
