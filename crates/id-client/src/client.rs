@@ -307,10 +307,15 @@ impl Transport for Client {
         let replies = async move {
             let Sent { session, response } = sent.await?;
             let (reached, network) = (client.reached(&session), client.network);
-            let (others, reader) = (session.for_accepted_secrets(&network), session.clone());
+            let reader = session.clone();
             let pages = async move { Ok(reader.read_peer_pages(response?, max_entries)) };
-            let pages = fallback::pages(pages.try_flatten_stream().boxed(), others, max_entries);
-            Ok(stream::iter(reached).map(Ok).chain(pages.map_ok(Reply::Page)))
+            let pages = pages.try_flatten_stream().boxed();
+            Ok(stream::iter(reached).map(Ok).chain(fallback::replies(
+                pages,
+                &session,
+                &network,
+                max_entries,
+            )))
         };
         replies.try_flatten_stream().boxed()
     }

@@ -58,6 +58,9 @@ pub enum Reply {
     Connected(Route),
     /// The peer's addresses on the connection's paths.
     Paths(Vec<TransportAddr>),
+    /// The peer has proved the network's secret, so that its further entries may have the tags of
+    /// earlier secrets.
+    Vouched,
     /// An unverified page of the peer's table.
     Page(PeersPage),
 }

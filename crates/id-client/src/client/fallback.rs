@@ -1,13 +1,13 @@
 //! Lists a table under another accepted secret, if its node lacks the client's current one.
 
 use futures::{
-    StreamExt,
+    StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
-use id_proto::PeersPage;
+use id_proto::{Network, PeersPage};
 
 use super::session::Session;
-use crate::{AskError, FailKind};
+use crate::{AskError, FailKind, Reply};
 
 type Pages = BoxStream<'static, Result<PeersPage, AskError>>;
 
@@ -25,4 +25,23 @@ pub(super) fn pages(first: Pages, others: Vec<Session>, max_entries: u32) -> Pag
         };
         stream::once(chosen).flatten().boxed()
     })
+}
+
+/// Like [`pages`], with the accepted secrets of `network`, for a crawl.
+pub(super) fn replies(
+    first: Pages,
+    session: &Session,
+    network: &Network,
+    max_entries: u32,
+) -> BoxStream<'static, Result<Reply, AskError>> {
+    let (others, session) = (session.for_accepted_secrets(network), session.clone());
+    let replies = pages(first, others, max_entries).and_then(move |page| {
+        let session = session.clone();
+        async move {
+            let page = Reply::Page(session.clone().vouch_for_page(page).await?);
+            let vouched = session.is_vouched().then_some(Reply::Vouched);
+            Ok(stream::iter(vouched.into_iter().chain([page])).map(Ok))
+        }
+    });
+    replies.try_flatten().boxed()
 }

@@ -60,8 +60,6 @@ pub struct TableRequest {
 #[derive(Debug)]
 pub enum TablePart {
     Reply(Reply),
-    /// The node has proved the secret, so that its further entries may have any tag.
-    Vouched,
     Held(HeldEntries),
     Report(Box<Report>),
 }
@@ -217,17 +215,9 @@ impl Client {
     /// Returns the parts for the pages of a table, which is requested again under the client's other
     /// secrets if the node refuses the first.
     fn as_parts(&self, session: &Session, first: PageStream) -> Parts {
-        let (others, session) = (session.for_accepted_secrets(&self.network), session.clone());
-        let parts = fallback::pages(first, others, MAX_ENTRIES).and_then(move |page| {
-            let session = session.clone();
-            async move {
-                let page =
-                    TablePart::Reply(Reply::Page(session.clone().vouch_for_page(page).await?));
-                let vouched = session.is_vouched().then_some(TablePart::Vouched);
-                Ok(stream::iter(vouched.into_iter().chain([page])).map(Ok))
-            }
-        });
-        parts.try_flatten().boxed()
+        fallback::replies(first, session, &self.network, MAX_ENTRIES)
+            .map_ok(TablePart::Reply)
+            .boxed()
     }
 }
 

@@ -289,7 +289,7 @@ impl Crawl {
                 self.continue_request(request);
             }
             Some(Ok(TablePart::Reply(Reply::Page(page)))) => self.check(request, page),
-            Some(Ok(TablePart::Vouched)) => {
+            Some(Ok(TablePart::Reply(Reply::Vouched))) => {
                 self.state.on_vouched(from);
                 self.continue_request(request);
             }
