@@ -230,12 +230,12 @@ impl Gate {
             if is_revoked && self.listings(&peer).is_empty() {
                 return true;
             }
-            // Keep retrying while this node is still in the old network, because the peer may yet
-            // switch to the new secret.
+            // Keep retrying, because the peer may yet switch to the new secret.
             let renewal = async {
                 loop {
                     let other = self.verify(peer).await;
-                    if other.is_some() || !network.access.admits(&peer) || self.has_left(&network) {
+                    if other.is_some() || !network.access.admits(&peer) || self.current().is_empty()
+                    {
                         break other;
                     }
                 }
@@ -249,11 +249,6 @@ impl Gate {
                 None => return is_revoked || !self.current().is_empty(),
             }
         }
-    }
-
-    fn has_left(&self, network: &Context) -> bool {
-        let is_other = |it: &Context| it.network.tag() != network.network.tag();
-        self.current().is_empty() || self.networks.borrow().iter().all(is_other)
     }
 
     /// Returns a network of which `peer` is a member.
