@@ -10,7 +10,7 @@
 
 mod rules;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use id_proto::{Network, NetworkTag, iroh_base::PublicKey};
 
@@ -59,6 +59,8 @@ impl Served {
 pub(crate) struct Rotation {
     /// In the order of [`Served::networks`], each with the time of its removal.
     secrets: Vec<(Network, Option<Duration>)>,
+    /// When the node has learned that each of the confined secrets is.
+    confined_at: BTreeMap<NetworkTag, Duration>,
     configured: Arc<AccessList>,
     pub(crate) restrictions: Restrictions,
 }
@@ -67,6 +69,7 @@ impl Rotation {
     pub(crate) fn new(network: Network, members: &Membership) -> Self {
         Self {
             secrets: vec![(network, None)],
+            confined_at: BTreeMap::new(),
             configured: members.access().clone(),
             restrictions: Restrictions::default(),
         }
@@ -74,7 +77,7 @@ impl Rotation {
 
     /// Returns when to call [`Self::poll`].
     pub(crate) fn due(&self) -> Option<Duration> {
-        self.secrets.iter().filter_map(|it| hold_end(it, &self.restrictions)).min()
+        self.secrets.iter().filter_map(|it| hold_end(it, &self.confined_at)).min()
     }
 
     /// Replaces the operator's access lists.
@@ -93,6 +96,9 @@ impl Rotation {
     pub(crate) fn restrict(&mut self, new: Restrictions, members: &mut Membership, now: Now) {
         let old = std::mem::replace(&mut self.restrictions, new);
         let new = &self.restrictions;
+        let since =
+            |tag: &NetworkTag| (*tag, self.confined_at.get(tag).copied().unwrap_or(now.mono));
+        self.confined_at = new.confined.iter().map(since).collect();
         if (&old.denied, &old.confined, &old.lineage) != (&new.denied, &new.confined, &new.lineage)
         {
             self.apply(members, now);
@@ -137,8 +143,7 @@ impl Rotation {
     /// Stops serving the removed secrets whose hold has ended.
     pub(crate) fn poll(&mut self, members: &mut Membership, now: Now) {
         if self.due().is_some_and(|due| now.mono >= due) {
-            let is_served =
-                |it: &_| hold_end(it, &self.restrictions).is_none_or(|at| now.mono < at);
+            let is_served = |it: &_| hold_end(it, &self.confined_at).is_none_or(|at| now.mono < at);
             self.secrets.retain(is_served);
             self.apply(members, now);
         }
@@ -162,11 +167,8 @@ impl Rotation {
 /// listen through any member that lags.
 fn hold_end(
     (network, removed_at): &(Network, Option<Duration>),
-    restrictions: &Restrictions,
+    confined_at: &BTreeMap<NetworkTag, Duration>,
 ) -> Option<Duration> {
-    let is_confined = restrictions.confined.contains(&network.tag());
-    Some(
-        (*removed_at)?
-            + if is_confined { SECRET_CHANGE.confined_for } else { SECRET_CHANGE.removed_for },
-    )
+    let confined_until = confined_at.get(&network.tag()).map(|at| *at + SECRET_CHANGE.confined_for);
+    Some(((*removed_at)? + SECRET_CHANGE.removed_for).max(confined_until.unwrap_or_default()))
 }

@@ -144,10 +144,10 @@ pub(crate) const RESTART: RestartTimings =
 /// The timings of a change of the secret.
 #[derive(Debug)]
 pub(crate) struct SecretChangeTimings {
-    /// How long a removed secret is held, unless it is confined. Origin: a keyring spreads within
+    /// How long a removed secret is held at least. Origin: a keyring spreads within
     /// seconds, and the operator has confirmed before that all members have the new secret.
     pub(crate) removed_for: Duration,
-    /// How long a confined secret is held for the members that have not received the new one. The
+    /// How long after a revocation its secret is held for the members that lack the new one. The
     /// revoked node hears the network through those members, so they must be cut off. Origin: a
     /// member that is silent for this long is reported as lost anyway.
     pub(crate) confined_for: Duration,

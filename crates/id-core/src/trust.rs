@@ -191,7 +191,7 @@ impl<R> Trust<R> {
         trust
     }
 
-    /// Saves which secrets the settings have replaced, before the node starts in any topic.
+    /// Saves which secrets the settings have replaced, before the node serves any.
     ///
     /// # Errors
     ///

@@ -8,10 +8,9 @@ use crate::{
     wire,
 };
 
-/// A request for the peer table, including the peers that still use a removed secret.
+/// A request for the peer table, which servers treat like `ListPeers`.
 ///
-/// Their announcements carry the tag of a removed secret, so the caller names the tags that it
-/// accepts. A request with more than [`MAX_FORMER_TAGS`] does not decode.
+/// They ignore the tags that it names. A request with more than [`MAX_FORMER_TAGS`] does not decode.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListAllPeersRequest {
     /// Proof of membership; needed on a private network.
@@ -33,7 +32,7 @@ impl ListAllPeersRequest {
         Self { proof, max_entries, former: newest_tags(former) }
     }
 
-    /// Returns the tags of the removed secrets whose announcements the caller accepts.
+    /// Returns the tags that the request names.
     pub fn former(&self) -> Vec<NetworkTag> {
         self.former.iter().copied().map(NetworkTag).collect()
     }

@@ -103,7 +103,7 @@ impl Network {
         self
     }
 
-    /// Adds the tags of earlier secrets, which old tickets and the announcements of departed peers
+    /// Adds the tags of earlier secrets, which old tickets and the announcements of members
     /// still carry. Pass the oldest first. They are inserted before the former tags that are
     /// already known.
     pub fn formerly(mut self, tags: impl IntoIterator<Item = NetworkTag>) -> Self {

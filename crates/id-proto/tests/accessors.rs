@@ -110,10 +110,13 @@ fn claimed_author_matches_decoder() {
     let announced = SignedAnnouncement::sign(announcement(), &secret(1)).unwrap();
     let left = SignedLeave::sign(leave(), &secret(1)).unwrap();
     let author = Some(*secret(1).public().as_bytes());
-    for message in [GossipMessage::announce(&announced), GossipMessage::leave(&left)] {
+    for (message, tag) in [
+        (GossipMessage::announce(&announced), announced.network_tag),
+        (GossipMessage::leave(&left), left.network_tag),
+    ] {
         assert_eq!(GossipMessage::claimed_author(&message), author);
         assert_eq!(GossipMessage::claimed_author(&message[..90]), None);
-        assert_eq!(GossipMessage::claimed_tag(&message), Some(announced.network_tag));
+        assert_eq!(GossipMessage::claimed_tag(&message), Some(tag));
         assert_eq!(GossipMessage::claimed_tag(&message[..90]), None);
     }
     assert_eq!(GossipMessage::claimed_author(b""), None);

@@ -252,7 +252,7 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "readers",                      7,  NONE,          &|it| readers::history(it, 2, Work::Mixed), "all surfaces are read during revocations, restarts and faults: short answers that claim success"),
     alone(Release, "readers-beside-the-dead",  6,  NONE,          &readers::absences::beside_the_dead, "a node restarts, and is cut off, while other machines die: surfaces that it refuses for too long"),
     s(Ci,      "readers-on-a-restarted-hub",   6,  NONE,          &readers::absences::on_a_restarted_hub, "a hub restarts beside a dead server and a slow spoke: it reports the server's services, and awaits the spoke"),
-    s(Ci,      "readers-beside-a-laggard",     5,  within(20),    &readers::absences::beside_a_laggard, "a laptop sleeps during a revocation: a new ticket gets a list, with a warning"),
+    s(Ci,      "readers-beside-a-laggard",     5,  within(20),    &readers::absences::beside_a_laggard, "a laptop sleeps during a revocation: a new ticket gets the whole list"),
     s(Ci,      "readers-lossy",                4,  NONE,          &|it| readers::snapshots::whole_answers(it, 60, 3, 3), "queries at 3 % loss: successes that lack states"),
     alone(Release, "readers-lossy-1000",       4,  NONE,          &|it| readers::snapshots::whole_answers(it, 1000, 4, 3), "the same, a thousand times"),
     alone(Release, "readers-burst",            4,  NONE,          &|it| readers::snapshots::whole_answers(it, 300, 75, 0), "the same without loss, 75 at a time"),

@@ -110,7 +110,7 @@ impl Secrets {
             matches!(change, RosterChange::Revoke { .. } | RosterChange::RemoveOperator(_));
         self.settle_with(is_urgent, keys, || fresh.clone(), now);
         // Only the first mark ever adds an exclusion, but each needs a new secret. Running members
-        // show by its keyring that they have followed.
+        // confirm it by their receipts.
         if n_closing(self) > closing_before && self.version() == version {
             self.rekey(keys, fresh, now)?;
         }

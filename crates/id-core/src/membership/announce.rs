@@ -143,11 +143,6 @@ impl Announcer {
         &self.own[1..]
     }
 
-    /// Returns the current announcement under a served secret, or else under the one in use.
-    pub(super) fn own_under(&self, tag: NetworkTag) -> &SignedAnnouncement {
-        self.own.iter().find(|it| it.network_tag == tag).unwrap_or(self.own())
-    }
-
     /// Returns the announcement that the peers hold.
     pub(super) fn broadcast(&self) -> &SignedAnnouncement {
         &self.last_broadcast

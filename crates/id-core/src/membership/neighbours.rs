@@ -1,4 +1,4 @@
-//! The neighbours in all gossip topics (HyParView's active view), and the state of their links.
+//! The neighbours in the gossip topic (HyParView's active view), and the state of their links.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -320,6 +320,16 @@ impl Peers {
         self.retain(&peer, now.mono);
     }
 
+    /// Forgets the selected peers that are neither in the table nor revoked.
+    pub(super) fn dismiss_absent(&mut self, selects: impl Fn(&Entry) -> bool, now: Duration) {
+        let absent = self.select(|it| !it.is_listed() && it != RecordState::Revoked);
+        let selected = absent.map(|it| it.entry()).filter(|it| selects(it)).map(|it| it.node_id());
+        for peer in selected.collect::<Vec<_>>() {
+            self.apply(&peer, Evidence::Dismissal, now);
+            self.retain(&peer, now);
+        }
+    }
+
     /// Applies a change of the access lists to the peers that are not in the table. The nodes in
     /// `former` stay revoked.
     pub(super) fn on_access_changed(

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_proto::{NetworkTag, iroh_base::PublicKey};
 
-use super::{DialReason, Membership, Now, Output, Refusal, Removal, announce::jitter};
+use super::{DialReason, Entry, Membership, Now, Output, Refusal, Removal, announce::jitter};
 use crate::{
     Bucket, Rate, SecretRules, Served, gossip::gate::Neighbourhood, timings::SECRET_CHANGE,
 };
@@ -95,11 +95,13 @@ impl Membership {
     /// Removes the entries that the rules no longer accept, and the ones that were borrowed under
     /// the tag of a secret that the node has just `gained`. Any node may have signed those.
     fn drop_invalid(&mut self, gained: &[NetworkTag], now: Now) {
+        let rules = self.rules.clone();
+        let is_borrowed =
+            |it: &Entry| gained.contains(&it.tag()) && !rules.is_member(it.node_id().as_bytes());
         let invalid = self.table.iter().filter_map(|entry| {
             let (peer, tag) = (entry.node_id(), entry.tag());
-            let is_borrowed = gained.contains(&tag) && !self.rules.is_member(peer.as_bytes());
             match self.rules.check_held(&peer, tag) {
-                Ok(()) => is_borrowed.then_some((peer, Removal::Evicted)),
+                Ok(()) => is_borrowed(entry).then_some((peer, Removal::Evicted)),
                 Err(Refusal::Denied) => Some((peer, Removal::Denied)),
                 Err(_) => Some((peer, Removal::ProbeFailed)),
             }
@@ -110,6 +112,8 @@ impl Membership {
                 self.syncs.want();
             }
         }
+        // The record of an absent peer would be saved, and would count as that of a holder.
+        self.peers.dismiss_absent(is_borrowed, now.mono);
     }
 
     /// Leaves the network for one that has no secret in common with it.

@@ -57,7 +57,11 @@ impl Membership {
     }
 
     pub(crate) fn own_under(&self, tag: NetworkTag) -> &SignedAnnouncement {
-        self.announcer.own_under(tag)
+        self.announcer
+            .own_under_others()
+            .iter()
+            .find(|it| it.network_tag == tag)
+            .unwrap_or(self.announcer.own())
     }
 
     pub(crate) fn has_entry(&self, peer: &[u8; 32]) -> bool {

@@ -1,7 +1,7 @@
 //! Keeps a node that yields to another node with its key out of that one's way.
 //!
 //! A peer's endpoint takes both nodes for one, and sends its handshakes along any open connection
-//! to that id. The node that yields therefore leaves the topics. It polls one peer instead, by a
+//! to that id. The node that yields therefore leaves the topic. It polls one peer instead, by a
 //! short request, and returns once the other node is gone or no peer confirms that it runs.
 
 use std::time::Duration;

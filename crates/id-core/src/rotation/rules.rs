@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use id_proto::{NetworkTag, iroh_base::PublicKey};
+use id_proto::{NetworkTag, SealedEntry, iroh_base::PublicKey};
 
 use crate::{AccessList, membership::Refusal};
 
@@ -89,6 +89,22 @@ impl SecretRules {
         let admitting = self.secrets.iter().filter(|it| it.access.admits(peer));
         let tags: Vec<_> = admitting.map(|it| it.tag).collect();
         if tags.is_empty() { vec![self.secrets[0].tag] } else { tags }
+    }
+
+    /// Returns the further secrets that the source of a sync is asked to prove, after `proved`. Its
+    /// table may have guests under each of them.
+    pub fn further_for_sync(&self, proved: NetworkTag, source: &PublicKey) -> Vec<NetworkTag> {
+        let later = self.secrets.iter().skip_while(|it| it.tag != proved).skip(1);
+        let has_guests = |it: &&SecretRule| !it.is_removed && !it.is_confined;
+        later.filter(has_guests).filter(|it| it.access.admits(source)).map(|it| it.tag).collect()
+    }
+
+    /// Returns the secret under which to check an entry of a sync, whose source has proved the
+    /// secrets `proved`: that of its tag, or else the first.
+    pub fn carrier_of(entry: &[u8], proved: &[NetworkTag]) -> NetworkTag {
+        let tag = || SealedEntry::decode(entry).ok()?.claimed_tag();
+        let tag = (proved.len() > 1).then(tag).flatten();
+        tag.filter(|it| proved.contains(it)).unwrap_or(proved[0])
     }
 
     /// Returns the access list that admits the most peers.

@@ -26,7 +26,7 @@ use crate::{
         mesh::{self, CROSSED_DIAL_WINDOW, Mesh},
         wire::{self, FrameRules, InboundFrame},
     },
-    membership::{Membership, MembershipConfig, OwnFacts, SavedPeer},
+    membership::{Membership, MembershipConfig, OwnFacts, SavedPeer, SavedState},
     overlay::{Core, Input},
 };
 
@@ -143,7 +143,13 @@ impl Node {
         let mut membership = Membership::start(key, config, facts, params.seq_floor, now);
         membership.begin_with_tags(params.tags, now);
         membership.take_outputs();
-        let saved = params.remembered.iter().filter(|it| it.network_tag == network.tag());
+        let was_listed = |peer: &PublicKey| {
+            params.known.iter().any(|it| it.0.node_id == *peer && it.1 == SavedState::Present)
+        };
+        let saved = params
+            .remembered
+            .iter()
+            .filter(|it| it.network_tag == network.tag() && was_listed(&it.node_id));
         let evidence =
             saved.map(|it| (network.tag(), all.ids[&super::short(&it.node_id)])).collect();
         membership.remember(params.remembered, now);

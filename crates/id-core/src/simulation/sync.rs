@@ -7,6 +7,7 @@ use rand::RngExt;
 
 use super::{DIAL_TIMEOUT, Id, Network, REQUEST_BYTES, SimEvent, World, node::Node};
 use crate::{
+    SecretRules,
     membership::SyncEnd,
     overlay::Input,
     reconcile::{Item, Request},
@@ -18,8 +19,8 @@ const ROUND_BYTES: u64 = 300;
 /// The results of all requests of a sync.
 #[derive(Debug, Default)]
 pub(super) struct Response {
-    /// The secret that the responder has proved.
-    tag: Option<NetworkTag>,
+    /// The secrets that the responder has proved.
+    proved: Vec<NetworkTag>,
     matching: Vec<IdRange>,
     entries: Vec<Vec<u8>>,
 }
@@ -33,14 +34,15 @@ impl Node {
         else {
             return world.schedule(DIAL_TIMEOUT, SimEvent::Synced { with, response: None });
         };
-        after += world.request_proofs(with, n_proofs);
+        let further = self.members().rules().further_for_sync(tag, &world.key(with));
+        after += world.request_proofs(with, n_proofs + further.len() as u32);
+        let further = further.into_iter().filter(|it| world.is_served(with, *it));
+        let proved = [tag].into_iter().chain(further).collect();
         let mut reconciler = self.members().reconciler(world.network.rng.random());
         let now = world.network.nodes[with].clock(world).mono;
         let view = std::sync::Arc::new(world.network.nodes[with].view());
-        let (view, mut response) = (
-            view.under(tag).expect("it is served"),
-            Response { tag: Some(tag), ..Response::default() },
-        );
+        let (view, mut response) =
+            (view.under(tag).expect("it is served"), Response { proved, ..Response::default() });
         let (mut len, mut n_rounds) = (0, 0);
         while let Some(request) = reconciler.next_request() {
             let items: Vec<_> = match &request {
@@ -75,14 +77,18 @@ impl Node {
         world: &mut World<'_>,
     ) {
         let end = if response.is_some() { SyncEnd::Complete } else { SyncEnd::Failed };
-        let Response { tag, matching: ranges, entries } = response.unwrap_or_default();
-        let tag = tag.unwrap_or(self.members().tag());
+        let Response { proved, matching: ranges, entries } = response.unwrap_or_default();
+        let tag = proved.first().copied().unwrap_or(self.members().tag());
         self.step_under(tag, Input::Matching { by, ranges }, world);
         for item in &entries {
             if !self.members().wants_more_of(&by) {
                 break;
             }
-            self.step_under(tag, Input::Told { item, by }, world);
+            self.step_under(
+                SecretRules::carrier_of(item, &proved),
+                Input::Told { item, by },
+                world,
+            );
         }
         self.step(Input::Synced { peer: by, end }, world);
     }

@@ -65,7 +65,7 @@ pub struct Surroundings<'a, P> {
     pub now: Now,
     /// The node's peers.
     pub peers: &'a P,
-    /// The topics that the node is in, including those of removed secrets.
+    /// The secrets that the node serves, including the held ones.
     pub joined: &'a [NetworkTag],
     /// The configured bootstrap peers.
     pub bootstrap: &'a [EndpointAddr],
@@ -167,7 +167,7 @@ pub enum Output<R> {
         /// The number of further accepted secrets.
         n_accepted: usize,
     },
-    /// Enter the topics of these secrets. The address is that of the `source`.
+    /// Serve these secrets. The address is that of the `source`.
     Follow(Follow, Option<EndpointAddr>),
     /// Write these files. At most one save runs at a time.
     Save(Save),

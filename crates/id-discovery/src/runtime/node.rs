@@ -1,14 +1,14 @@
 //! A running node: an instance, and the task that follows its network's secrets and roster.
 //!
-//! A change of the secret does not interrupt the node, which is in the topics of both secrets for a
-//! while, with one table. An operator adds a secret, switches to it, and removes the old one. Each
+//! A change of the secret does not interrupt the node, which serves both secrets for a while, in
+//! one mesh. An operator adds a secret, switches to it, and removes the old one. Each
 //! step produces a new keyring, which spreads from node to node.
 //!
 //! The core's [`Trust`](id_core::trust::Trust) decides each step, and the [`task`] performs it:
 //! [`sync`] makes its requests, [`storage`] writes its files, and the core's
-//! `Switch` enters and leaves the topics.
+//! [rotation](id_core::Served) decides which secrets are served.
 //!
-//! A revocation replaces the secret in one step. Until the old topic is left, it serves only
+//! A revocation replaces the secret in one step. While the old one is held, it admits only
 //! members.
 
 pub mod enrolment;

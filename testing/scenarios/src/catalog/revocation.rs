@@ -16,7 +16,7 @@ use crate::{report::Finding, world::World};
 /// A number that no host has, for a copy of a data directory.
 const BACKUP: usize = 99;
 /// How long an excluded machine may hear the members through one that lags. Origin: the manual's
-/// 40 s, and the time to detect a failure.
+/// 35 s, and the time to detect a failure.
 const CUT_OFF_TIME: Duration = Duration::from_secs(55);
 
 /// How a network decides on its members.

@@ -9,7 +9,7 @@ use crate::{
     gossip::gate::Neighbourhood,
     interface::{Input, Output, TopicOutput},
     keyring::Restrictions,
-    membership::{MembershipConfig, Refusal, SyncEnd},
+    membership::{MembershipConfig, Refusal, Removal, SyncEnd},
     rotation::{Follow, Lineage, Rotation},
 };
 
@@ -206,6 +206,26 @@ fn gaining_a_secret_drops_the_entries_that_were_borrowed_under_its_tag() {
     assert_eq!(office.world.node.entry(&office.peers[GUEST].id()).unwrap().tag(), tag("new"));
     office.follow(&["old", "new"]);
     assert_eq!([0, 1, GUEST].map(|it| office.lists(it)), [true, true, false]);
+}
+
+#[test]
+fn gaining_a_secret_forgets_the_absent_peers_that_were_borrowed_under_its_tag() {
+    let mut office = Office::new();
+    let neighbourhood = Neighbourhood { shared: None, has_other_tags: true };
+    office.world.node.on_neighbourhood(neighbourhood, office.world.now);
+    office.announce(GUEST, "new", "old");
+    let absent = [1, GUEST].map(|it| office.peers[it].id());
+    absent
+        .iter()
+        .for_each(|it| office.world.node.remove(*it, Removal::ProbeFailed, office.world.now));
+    let saved = |office: &Office| {
+        let known = || office.world.node.known(office.world.now.mono);
+        absent.map(|peer| known().any(|it| it.0.node_id == peer))
+    };
+    assert_eq!(saved(&office), [true, true]);
+    office.follow(&["old", "new"]);
+    assert_eq!(saved(&office), [true, false]);
+    assert!(office.world.node.peers_to_save().iter().all(|it| it.node_id != absent[1]));
 }
 
 #[test]

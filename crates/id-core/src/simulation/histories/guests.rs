@@ -86,6 +86,26 @@ fn host_that_only_accepts_the_new_secret_stays_listed() {
 }
 
 #[test]
+fn newcomer_with_both_secrets_lists_the_hosts_that_sign_under_either() {
+    let history = history(0, Rules::Secret, Vec::new());
+    let (cluster, nodes) = (&mut Cluster::new(&history), Vec::from_iter(0..N_HOSTS));
+    let (old, new) =
+        (cluster.network.keys.clone(), NetworkKeys::derive("office", "second").unwrap());
+    run(cluster, 30);
+    nodes.iter().for_each(|id| cluster.configure(*id, &[&old, &new]));
+    nodes[..N_HOSTS / 2].iter().for_each(|id| cluster.configure(*id, &[&new, &old]));
+    for id in [1, N_HOSTS - 1] {
+        run(cluster, 3);
+        let host = &mut cluster.hosts[id];
+        host.stop(true, &mut cluster.network);
+        (host.params.known, host.params.remembered) = Default::default();
+        host.start(&mut cluster.network);
+        run(cluster, 3);
+        assert_eq!(cluster.network.nodes[id].members().table_size(), N_HOSTS - 1, "n{id}");
+    }
+}
+
+#[test]
 fn guest_with_the_new_secret_lists_every_member_at_once() {
     let history =
         history(0, Rules::Roster, vec![Step::new(30.0, Fault::Revoke, [N_HOSTS - 1], 0.0)]);

@@ -82,7 +82,7 @@ fn check_costs(n: usize) {
     ));
     assert_eq!(n_followed, n - 1, "within 10 s");
     assert!(enrolment.0 <= 0.1 && enrolment.1 <= 8_000.0, "{enrolment:?}");
-    assert!(revocation.0 <= 7.0 && revocation.1 <= 100_000.0 + 1100.0 * n as f64, "{revocation:?}");
+    assert!(revocation.0 <= 2.0 && revocation.1 <= 40_000.0, "{revocation:?}");
     for host in cluster.hosts.iter_mut().filter(|it| it.id != n / 2) {
         let view = host.view().unwrap();
         assert_eq!((view.rules().secrets().len(), view.entries.len()), (1, n - 2));

@@ -127,19 +127,38 @@ pub(super) async fn sync_if_admitted(
     reconciler: Reconciler,
     page_sender: mpsc::Sender<SyncPage>,
 ) -> Outcome {
-    match Box::pin(Context::choose(secrets, peer)).await {
-        Ok(Context { endpoint, network, access, .. }) => {
-            let (tag, client) = (network.tag(), Client::new(endpoint).with_network(network));
-            Box::pin(sync(client, (tag, access), peer, reconciler, page_sender)).await
+    match Box::pin(shared_secrets(secrets, peer)).await {
+        Ok((Context { endpoint, network, access, .. }, proved)) => {
+            let client = Client::new(endpoint).with_network(network);
+            Box::pin(sync(client, (proved, access), peer, reconciler, page_sender)).await
         }
         Err(kind) => Outcome::Synced { peer, route: None, end: classify_failure(kind) },
     }
 }
 
+/// Returns the first of `secrets` for which `peer` passes admission. Also returns its tag, followed
+/// by those of the further secrets that the peer proves.
+async fn shared_secrets(
+    secrets: Vec<Context>,
+    peer: PublicKey,
+) -> Result<(Context, Vec<NetworkTag>), FailKind> {
+    let first = Context::choose(secrets.clone(), peer).await?;
+    let mut proved = vec![first.network.tag()];
+    let further = first.view.borrow().rules().further_for_sync(proved[0], &peer);
+    for secret in secrets.iter().filter(|it| further.contains(&it.network.tag())) {
+        match secret.prove(peer).await {
+            Ok(()) => proved.push(secret.network.tag()),
+            Err(FailKind::NotMember) => {}
+            Err(kind) => return Err(kind),
+        }
+    }
+    Ok((first, proved))
+}
+
 /// Fetches the entries in which a peer's table differs.
 async fn sync(
     client: Client,
-    (tag, access): (NetworkTag, Access),
+    (proved, access): (Vec<NetworkTag>, Access),
     peer: PublicKey,
     reconciler: Reconciler,
     page_sender: mpsc::Sender<SyncPage>,
@@ -147,7 +166,7 @@ async fn sync(
     let synced = tokio::select! {
         biased;
         () = access.revoked(peer) => Err(AskError::new(FailKind::Lost, "denied meanwhile")),
-        synced = fetch(client, tag, peer, reconciler, page_sender) => synced,
+        synced = fetch(client, proved, peer, reconciler, page_sender) => synced,
     };
     if let Err(error) = &synced {
         info!(peer = %peer.fmt_short(), %error, "a sync failed");
@@ -235,7 +254,7 @@ fn classify_failure(failure: FailKind) -> SyncEnd {
 /// Streams the peer's pages to the actor, and returns the route.
 async fn fetch(
     client: Client,
-    tag: NetworkTag,
+    proved: Vec<NetworkTag>,
     peer: PublicKey,
     mut reconciler: Reconciler,
     page_sender: mpsc::Sender<SyncPage>,
@@ -261,8 +280,9 @@ async fn fetch(
             }
             n_left = n_left.saturating_sub(entries.len() as u32);
             let (wants_more, goes_on) = oneshot::channel();
-            let _ =
-                page_sender.send(SyncPage { tag, by: peer, matching, entries, wants_more }).await;
+            let _ = page_sender
+                .send(SyncPage { proved: proved.clone(), by: peer, matching, entries, wants_more })
+                .await;
             // Stop if the actor has ended or wants no more pages.
             let Ok(Some(rest)) = goes_on.await else { return Ok(session.route()) };
             if page.more && !rest.is_zero() {

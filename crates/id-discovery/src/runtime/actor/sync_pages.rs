@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use id_core::overlay::Input;
+use id_core::{SecretRules, overlay::Input};
 use id_proto::{IdRange, NetworkTag, iroh_base::PublicKey};
 use tokio::{sync::oneshot, time::Instant};
 
@@ -19,7 +19,8 @@ const MAX_PAGE_DELAY: Duration = Duration::from_secs(2);
 /// A page of a peer's table, received during a sync.
 #[derive(Debug)]
 pub(crate) struct SyncPage {
-    pub(super) tag: NetworkTag,
+    /// The secrets that the peer has proved. There is at least one.
+    pub(super) proved: Vec<NetworkTag>,
     pub(super) by: PublicKey,
     /// The ranges in which both tables are equal.
     pub(super) matching: Vec<IdRange>,
@@ -34,11 +35,14 @@ impl Actor {
     pub(super) async fn on_sync_page(&mut self, sync: SyncPage) {
         let started = Instant::now();
         if !sync.matching.is_empty() {
-            self.step_under(sync.tag, Input::Matching { by: sync.by, ranges: sync.matching });
+            self.step_under(sync.proved[0], Input::Matching { by: sync.by, ranges: sync.matching });
         }
         for (n, item) in (1..).zip(&sync.entries) {
             yield_periodically(n).await;
-            self.step_under(sync.tag, Input::Told { item, by: sync.by });
+            self.step_under(
+                SecretRules::carrier_of(item, &sync.proved),
+                Input::Told { item, by: sync.by },
+            );
         }
         let rest = match self.members().throttles_sync(&sync.by) {
             true => MAX_PAGE_DELAY.min(started.elapsed() * PAGE_DELAY_FACTOR),

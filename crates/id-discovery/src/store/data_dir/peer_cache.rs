@@ -26,8 +26,8 @@ pub(crate) struct SavedPeers {
     pub(crate) remembered: Vec<SignedAnnouncement>,
     /// The live and departed peers.
     pub(crate) known: Vec<KnownPeer>,
-    /// The announcements of `known` that have the tag of the secret that was in use then. Any other
-    /// tag shows nothing about the secrets of its author, because it may have been borrowed.
+    /// The peers that were in the table with the tag of the secret in use. Any other tag may have
+    /// been borrowed, and so may that of an absent peer, in an earlier run.
     pub(crate) holders: Vec<SignedAnnouncement>,
     pub(crate) ips: PeerIps,
 }
@@ -41,7 +41,9 @@ impl DataDir {
         self.peer_cache().peers.insert(tags[0], remembered.clone());
         let (mut saved, ips) = self.with_verified(|it| known::load(&self.path.join(KNOWN), it));
         saved.retain(|(network, _)| tags.contains(network));
-        let holders = saved.iter().filter(|(network, (peer, ..))| peer.network_tag == *network);
+        let holders = saved.iter().filter(|(network, (peer, state, _))| {
+            peer.network_tag == *network && *state == SavedState::Present
+        });
         let holders = holders.map(|(_, (peer, ..))| peer.clone()).collect();
         let known: Vec<_> = saved.into_iter().map(|(_, peer)| peer).collect();
         // Only `known` tells which network has saved an announcement with an unknown tag.
@@ -168,6 +170,18 @@ mod tests {
         data.save_known_of(new.tag(), saved, PeerIps::new()).unwrap();
         assert_eq!(data.saved_peers_of(&[new.tag()]).known, known);
         assert_eq!(data.saved_peers_of(&[other.tag()]).known, []);
+    }
+
+    #[test]
+    fn only_a_listed_peer_with_the_tag_in_use_counts_as_a_holder() {
+        let dir = tempfile::tempdir().unwrap();
+        let [old, new] = ["old", "new"].map(|secret| Network::derive("office", secret).unwrap());
+        let peers = [peer(1, &old), peer(2, &new), peer(3, &old)];
+        let states = [SavedState::Present, SavedState::Present, SavedState::Gone(PeerState::Lost)];
+        let saved = peers.iter().zip(states).map(|(peer, state)| (peer, state, Duration::ZERO));
+        let data = DataDir::open(dir.path()).unwrap();
+        data.save_known_of(old.tag(), saved, PeerIps::new()).unwrap();
+        assert_eq!(data.saved_peers_of(&[new.tag(), old.tag()]).holders, peers[..1]);
     }
 
     #[test]

@@ -157,19 +157,17 @@ pub(crate) fn beside_a_laggard(world: &mut World) -> Result<Finding> {
     world.cut(&[laptop])?;
     let start = Instant::now();
     world.expect(OPERATOR, &["revoke", &format!("n{PHONE:02}"), "--timeout", "1"], 3)?;
-    let names = [format!("n{DATABASE:02}")];
+    let names = [DATABASE, laptop].map(|host| format!("n{host:02}"));
     for surface in [SURFACES[7], SURFACES[8]] {
-        let mut reader = Reader::new(world, OPERATOR, surface, &names);
-        reader.await_complete()?;
-        let has_warned = reader.messages.contains("omits members that lack this secret (1)");
-        ensure!(has_warned || surface.0 != "ticket", "id-cli says {:?}", reader.messages);
+        Reader::new(world, OPERATOR, surface, &names).await_complete()?;
     }
     let took = start.elapsed();
     let output = world.shell(OPERATOR, &SURFACES[8].1.replace("tsv", "json")).output()?;
     let document: serde_json::Value = serde_json::from_slice(&output.stdout)?;
-    ensure!(document["summary"]["omitted"] == 1, "the document hides the laptop: {document}");
+    let lists_laptop = document["peers"].to_string().contains(&world.id(laptop)?);
+    ensure!(lists_laptop, "the document hides the laptop: {document}");
     ensure!(!entry(world, OPERATOR, laptop)?.is_null(), "the laptop is no member");
-    let [table, said] = world.expect(OPERATOR, &["peers"], 0)?;
-    ensure!(table.contains(&format!("n{laptop:02}")) && !said.contains("omits"), "{table}\n{said}");
+    let [table, _] = world.expect(OPERATOR, &["peers"], 0)?;
+    ensure!(table.contains(&format!("n{laptop:02}")), "{table}");
     Ok(Finding::took(took))
 }

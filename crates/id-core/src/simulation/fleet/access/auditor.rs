@@ -230,7 +230,7 @@ impl Auditor {
 impl Observer for Auditor {
     fn on_change(&mut self, world: &World, at: usize) {
         let Some(process) = &world.machines[at].process else { return };
-        // `revoke` counts a node that announces the new keyring as one that has saved it.
+        // `revoke` counts a node whose receipt says that it has saved the new secret.
         let announced =
             process.secrets.keyring().filter(|_| process.secrets.unsaved_secrets().is_empty());
         let is_announced = |it: &&Order| {

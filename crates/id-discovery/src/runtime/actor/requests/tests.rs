@@ -47,7 +47,7 @@ async fn sync_from(
     let reconciler = Reconciler::new(local.iter().map(|it| (it.node_id, it.seq)), [0; 16]);
     let synced = sync(
         Client::new(here.clone()),
-        (id_proto::Network::public().tag(), Access::default()),
+        (vec![id_proto::Network::public().tag()], Access::default()),
         peer,
         reconciler,
         page_sender,
