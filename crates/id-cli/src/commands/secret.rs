@@ -131,7 +131,7 @@ impl Operator {
         Ok(Exit::Ok)
     }
 
-    /// Removes the old secrets, and waits until this machine's node has left their networks.
+    /// Removes the old secrets, and waits until this machine's node no longer accepts them.
     async fn remove_old(&mut self) -> Result<()> {
         let old = self.network.clone();
         self.change_secrets(SecretChange::Remove).await?;
@@ -140,12 +140,14 @@ impl Operator {
             old.accepted().iter().chain([&old]).filter(|it| it.tag() != used).collect();
         let deadline = Instant::now() + self.timeout;
         while Instant::now() < deadline {
-            let whoami = old.iter().map(async |network| {
+            let is_removed = old.iter().map(async |network| {
                 let client = self.client.clone().with_network(only(network));
-                client.whoami(self.node.clone()).await
+                match client.status(self.node.clone()).await {
+                    Ok(status) => status.counters.contains(&("secret_removed".to_owned(), 1)),
+                    Err(error) => error.kind == id_client::FailKind::NotMember,
+                }
             });
-            let answers = join_all(whoami).await;
-            if answers.into_iter().all(|it| it.is_ok_and(|whoami| whoami.about.is_none())) {
+            if join_all(is_removed).await.into_iter().all(|it| it) {
                 return Ok(());
             }
             sleep(POLL_INTERVAL).await;

@@ -151,7 +151,7 @@ async fn change_is_confirmed_only_once_every_member_has_saved_it() {
     std::fs::create_dir_all(obstacle.join("full")).unwrap();
     expect(&(revoke(2) + " --timeout 3"), 3, "it has not saved it");
     expect("secret status", 3, "used      1 of 2");
-    expect("members", 3, "without the new secret on disk");
+    expect("members", 3, "not known to have the new secret on disk");
     std::fs::remove_dir_all(&obstacle).unwrap();
     expect(&revoke(2), 0, "all 2 live nodes have the new secret");
     expect("secret status", 0, "used      2 of 2");

@@ -54,13 +54,23 @@ pub(crate) struct Member {
     is_live: bool,
     /// The version of the keyring in its last announcement.
     keyring: Option<u64>,
+    /// The tag of that announcement.
+    tag: Option<NetworkTag>,
     /// The secrets that it uses and accepts; empty without a receipt.
     held: Vec<HeldSecret>,
 }
 
 impl Member {
     fn new(name: Option<String>, addr: EndpointAddr) -> Self {
-        Self { name, addr, is_hub: false, is_live: false, keyring: None, held: Vec::new() }
+        Self {
+            name,
+            addr,
+            is_hub: false,
+            is_live: false,
+            keyring: None,
+            tag: None,
+            held: Vec::new(),
+        }
     }
 
     pub(crate) fn is_live(&self) -> bool {
@@ -178,6 +188,39 @@ impl Secrets {
         }
     }
 
+    /// Returns the keyring, unless the newest secret comes from the settings.
+    fn keyring_of_newest(&self) -> Option<&Keyring> {
+        self.keyring.as_deref().filter(|it| has_secret_of(Some(it), self.newest()))
+    }
+
+    /// Returns whether a member's announcement shows that it has received the newest secret. Only
+    /// a receipt shows that it has saved it.
+    fn announces_newest(&self, member: &Member) -> bool {
+        match self.keyring_of_newest() {
+            Some(keyring) => member.keyring == Some(keyring.version),
+            None => member.tag == Some(self.newest().tag()),
+        }
+    }
+
+    /// Returns whether all live nodes but `local` announce the newest secret.
+    pub(super) fn is_newest_announced(&self, local: &PublicKey) -> bool {
+        self.members.iter().all(|(id, it)| id == local || !it.is_live || self.announces_newest(it))
+    }
+
+    /// Judges the live nodes that have sent no receipt by their announcements, so that one that has
+    /// just crashed is not reported as lacking the secret.
+    pub(super) fn trust_announcements(&mut self) {
+        let is_silent = |it: &Member| it.is_live && it.held.is_empty() && self.announces_newest(it);
+        let silent = self.members.iter().filter(|(_, it)| is_silent(it)).map(|(id, _)| *id);
+        let n_shown = if self.keyring_of_newest().is_some() { self.networks.len() } else { 1 };
+        let shown = self.networks.iter().rev().take(n_shown);
+        let held: Vec<_> =
+            shown.map(|(it, _)| HeldSecret { tag: it.tag(), is_saved: true }).collect();
+        for id in silent.collect::<Vec<_>>() {
+            self.members.entry(id).and_modify(|it| it.held.clone_from(&held));
+        }
+    }
+
     fn add_unseen(&mut self) {
         let listed: Vec<PublicKey> = match &self.roster {
             Some(roster) => roster.members(unix_now()).map(|(id, _)| *id).collect(),
@@ -242,7 +285,7 @@ impl Secrets {
         let member = self.members.entry(peer.node_id);
         let member = member.or_insert_with(|| Member::new(peer.name.clone(), peer.endpoint_addr()));
         member.is_hub |= peer.tag(hub::TAG).is_some();
-        member.keyring = peer.keyring();
+        (member.keyring, member.tag) = (peer.keyring(), Some(peer.network_tag));
         member
     }
 
@@ -286,7 +329,7 @@ impl Secrets {
     pub(crate) fn lacking_notice(&self) -> Option<String> {
         let is_complete = self.networks.len() == 1;
         let names = self.names(|id, it| is_complete && it.is_live() && self.lacks(id, it))?;
-        Some(format!("up, but without the new secret on disk: {names}"))
+        Some(format!("up, but not known to have the new secret on disk: {names}"))
     }
 
     /// Returns whether a node is entitled to the newest secret.
@@ -308,7 +351,7 @@ impl Secrets {
         ))
     }
 
-    /// Describes the gone nodes that lack the newest secret, if it was ever changed.
+    /// Describes the gone nodes that may lack the newest secret, if it was ever changed.
     pub(crate) fn gone_notice(&self) -> Option<String> {
         let version = self.keyring.as_ref().filter(|it| it.secrets.len() > 1)?.version;
         // A gone node sends no receipt, but may have announced the keyring before it went.
@@ -319,7 +362,9 @@ impl Secrets {
             Some(_) => "",
             None => "; until then, leave the old secret in their settings",
         };
-        Some(format!("gone, and will receive the new secret when they return: {names}{caution}"))
+        Some(format!(
+            "gone, and will receive the new secret when they return, if they lack it: {names}{caution}"
+        ))
     }
 
     /// Describes the nodes that still accept an older secret than the one in use, if any.
@@ -400,8 +445,8 @@ impl Secrets {
     /// Queries the nodes that lack the newest secret, and returns the reason for each. The queries
     /// authenticate with the secrets in `by`.
     pub(crate) async fn reasons(&self, client: &Client, by: &Self) -> Vec<(PublicKey, String)> {
-        let keyring = self.keyring.as_deref().filter(|it| has_secret_of(Some(it), self.newest()));
-        let operator = keyring.map(|keyring| keyring.operator);
+        let client = &client.clone().with_timeout(super::GRACE);
+        let operator = self.keyring_of_newest().map(|keyring| keyring.operator);
         let asked = self.lacking().into_iter().take(MAX_QUERIED).map(async |id| {
             let member = &self.members[&id];
             if member.networks().contains(&self.newest().tag()) {

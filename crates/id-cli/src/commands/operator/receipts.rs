@@ -15,6 +15,10 @@ use super::{Operator, Secrets, only};
 /// after at most 4 s, and gives them 3 s.
 const MAX_WAIT: Duration = Duration::from_secs(8);
 
+/// The same if all nodes announce the newest secret. Origin: a node that cannot save it says so
+/// after 1 s.
+const SHORT_WAIT: Duration = Duration::from_secs(2);
+
 impl Operator {
     /// Queries the local node like [`Self::ask`], and the live nodes for their current secrets.
     pub(crate) async fn ask_all(&self) -> Result<Secrets> {
@@ -30,13 +34,16 @@ impl Operator {
     async fn with_receipts(&self, mut secrets: Secrets, max_age: Duration) -> Result<Secrets> {
         if secrets.has_changed {
             let awaited = secrets.newest().tag();
-            let inquiry = Inquiry { awaited, max_age, wait: MAX_WAIT, awaits_save: false };
+            let wait =
+                if secrets.is_newest_announced(&self.node.id) { SHORT_WAIT } else { MAX_WAIT };
+            let inquiry = Inquiry { awaited, max_age, wait, awaits_save: false };
             let receipts = async {
                 let session = self.client.connect(self.node.clone()).await?;
                 self.roll_call(&session, &secrets, inquiry).try_concat().await
             };
             let receipts = receipts.await.map_err(|error| self.failed(&error))?;
             secrets.note_receipts(&receipts);
+            secrets.trust_announcements();
         }
         Ok(secrets)
     }

@@ -39,8 +39,7 @@ impl Operator {
             return Ok(if before.is_some() { secrets.report_unfinished() } else { Exit::Ok });
         }
         messages::failure(&format!("{n} nodes have the new secret; {} lack it", lacking.len()));
-        let client = self.client.clone().with_timeout(GRACE);
-        let reasons = secrets.reasons(&client, before.unwrap_or(&secrets)).await;
+        let reasons = secrets.reasons(&self.client, before.unwrap_or(&secrets)).await;
         for (id, why) in &reasons {
             messages::note(&format!("{}: {why}", secrets.label(id)));
         }
