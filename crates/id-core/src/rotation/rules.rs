@@ -149,7 +149,7 @@ impl SecretRules {
         }
     }
 
-    /// Like [`Self::check`], for a statement whose carrier has been checked before, or is trusted.
+    /// Checks a statement whose carrier has been checked before, or is trusted.
     ///
     /// # Errors
     ///

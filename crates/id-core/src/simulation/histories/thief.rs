@@ -116,7 +116,7 @@ impl Thief {
 }
 
 fn secs(cluster: &Cluster<'_>) -> Option<u64> {
-    (cluster.network.now.subsec_nanos() == 0).then(|| cluster.network.now.as_secs())
+    (cluster.network.now.subsec_nanos() == 0).then_some(cluster.network.now.as_secs())
 }
 
 /// Revokes a host, while the laggard follows only after `lag` seconds.
