@@ -157,6 +157,10 @@ pub(crate) struct SecretChangeTimings {
     /// The longest random delay of an announcement under another tag. Origin: it is half of
     /// [`Self::removed_for`], after which a guest's old announcement is dropped.
     pub(crate) max_announce_delay: Duration,
+    /// When a node announces itself after it has cut off a revoked neighbour. That neighbour accuses
+    /// it to members that the node may no longer reach, so it cannot wait for the suspicion. Origin:
+    /// the announcement must be newer than the suspicion, which takes a round trip.
+    pub(crate) refute_after: Duration,
     /// The time after which the node completes an exclusion itself if the caller has not. Origin:
     /// it exceeds the 20 s for which `id-cli secret exclude` waits for the other nodes.
     pub(crate) finish_after: Duration,
@@ -167,6 +171,7 @@ pub(crate) const SECRET_CHANGE: SecretChangeTimings = SecretChangeTimings {
     confined_for: Duration::from_secs(30),
     keyring_wait: Duration::from_secs(2),
     max_announce_delay: Duration::from_secs(5),
+    refute_after: Duration::from_millis(500),
     finish_after: Duration::from_secs(25),
 };
 

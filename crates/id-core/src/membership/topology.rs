@@ -5,7 +5,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use id_proto::{AddressPolicy, Source, iroh_base::PublicKey};
 
 use super::{Entry, Membership, Now, Output, Removal, RetryPriority};
-use crate::{AccessList, SecretRule, SecretRules, roster::ReservedNames, timings::SURGE};
+use crate::{
+    AccessList, SecretRule, SecretRules,
+    roster::ReservedNames,
+    timings::{SECRET_CHANGE, SURGE},
+};
 
 impl Membership {
     pub(super) fn on_neighbour_up(&mut self, peer: PublicKey, now: Now) {
@@ -116,7 +120,11 @@ impl Membership {
         let old = std::mem::replace(&mut self.access, access);
         self.out.changed = true;
         let denied = self.neighbours().iter().filter(|it| !self.access.admits(it));
-        denied.copied().collect::<Vec<_>>().iter().for_each(|it| self.remove_neighbour(it));
+        let denied: Vec<_> = denied.copied().collect();
+        denied.iter().for_each(|it| self.remove_neighbour(it));
+        if !denied.is_empty() && self.is_private() && !self.is_revoked() {
+            self.announcer.announce_in(SECRET_CHANGE.refute_after, now);
+        }
         self.peers.end_redials(|peer| self.access.admits(peer), now.mono);
         if !self.is_revoked() {
             self.peers.on_access_changed(&old, &self.access, former, now.mono);

@@ -76,6 +76,7 @@ impl Membership {
         let (author, seq) =
             (entry.announcement.claimed().node_id, entry.announcement.claimed().seq);
         let age = entry.age.saturating_add(self.syncs.time_reading(&by, now.mono));
+        let was_suspect = self.peers.is_suspect(&author);
         let verdict =
             self.admit_announcement(tag, entry.announcement, Provenance::Synced(by), age, now);
         self.count_listed(&by, &author, verdict);
@@ -94,6 +95,12 @@ impl Membership {
                 self.liveness.dispute(author, seq, now.mono)
             }
             Verdict::New => self.on_fetched(author, by, now),
+            // The other nodes on this side of a partition have missed the refutation too.
+            Verdict::Newer if was_suspect && !self.peers.is_suspect(&author) => {
+                if let Some(entry) = self.table.get(&author) {
+                    self.out.broadcast(GossipMessage::announce(&entry.announcement), true);
+                }
+            }
             _ => {}
         }
     }
