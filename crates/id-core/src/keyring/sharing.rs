@@ -127,10 +127,19 @@ impl Secrets {
     /// Returns whether this node knows a removal that the keyring does not list, so that the
     /// removed node may hold the keyring's secrets.
     pub(crate) fn lacks_exclusion(&self) -> bool {
-        let Some(keyring) = &self.keyring else { return false };
-        match &self.roster {
-            Some(roster) => !roster.exclusions().is_subset(&keyring.excluded),
-            None => self.rivals.iter().any(|it| !it.excluded.is_subset(&keyring.excluded)),
+        match (&self.roster, &self.keyring) {
+            (Some(roster), Some(keyring)) => !roster.exclusions().is_subset(&keyring.excluded),
+            // A member without its keyring cannot tell whether its secret is older than a removal.
+            // A guest never has a keyring, and must still serve other guests.
+            (Some(roster), None) => {
+                let has_lease = self.admission.as_ref().is_some_and(|it| it.lease.is_some());
+                !roster.exclusions().is_empty()
+                    && (has_lease || roster.member(&self.me, 0).is_some())
+            }
+            (None, Some(keyring)) => {
+                self.rivals.iter().any(|it| !it.excluded.is_subset(&keyring.excluded))
+            }
+            (None, None) => false,
         }
     }
 

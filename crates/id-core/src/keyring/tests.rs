@@ -8,6 +8,7 @@ use id_proto::{
 };
 
 use super::*;
+use crate::AccessList;
 
 const UNIX: Duration = Duration::from_secs(1_800_000_000);
 
@@ -396,6 +397,26 @@ fn roster_gives_secrets_to_members_only() {
     assert!(offline.pull(&founder) && !unlisted.pull(&founder));
     assert_eq!(secrets_of(&offline.wanted()), "15", "a member needs no old secret to return");
     assert_eq!(secrets_of(&restarted(&offline, wanted("other", &[])).wanted()), "15");
+}
+
+#[test]
+fn member_without_its_keyring_serves_only_members_after_a_revocation() {
+    let (mut founder, mut member, mut guest) = (founder(), node(2, "old"), node(9, "new"));
+    let damaged =
+        |it: &Secrets| restarted(&Secrets { keyring: None, ..it.clone() }, wanted("old", &[]));
+    let serves = |it: &Secrets, seed| {
+        let list = it.restrictions(&[], 0).narrow(&AccessList::default(), it.wanted().used.tag());
+        list.admits(&id(seed))
+    };
+    assert!(member.pull(&founder) && serves(&damaged(&member), 8));
+
+    let revoke = RosterChange::Revoke { keys: vec![id(3)], with_members: false };
+    founder.change_roster(&revoke, &keys(1, 100), "new".to_owned(), UNIX).unwrap();
+    assert!(member.pull(&founder));
+    let mut member = damaged(&member);
+    assert!(serves(&member, 1) && !serves(&member, 8));
+    assert!(member.pull(&founder) && serves(&member, 8));
+    assert!(guest.pull(&founder) && guest.keyring().is_none() && serves(&guest, 8));
 }
 
 #[test]
