@@ -76,6 +76,8 @@ struct Subject {
     returned_at: Option<u64>,
     /// The machines that may hold that lease.
     carriers: BTreeSet<usize>,
+    /// The running operators that have had company without learning of its join, and still lack it.
+    overlooked_by: BTreeSet<usize>,
     doubt: Option<Limit>,
 }
 
@@ -272,6 +274,23 @@ impl Model {
     /// After any revocation, an operator closes the invitations that are not open, once it has the
     /// company of other members. Only the users that it then knows stay.
     fn follow_closure(&mut self, machine: usize, facts: &[Facts]) {
+        let is_unaware = |it: &usize| {
+            facts[*it].is_operator
+                && facts[*it].side.is_some()
+                && !facts[*it].joins.contains(&machine)
+        };
+        let has_unaware_company = |operator: &usize| {
+            let company: Vec<_> =
+                facts.iter().filter(|it| it.side == facts[*operator].side).collect();
+            company.len() > 1 && company.iter().all(|it| !it.joins.contains(&machine))
+        };
+        // An operator that has agreed with its company does not wait for members that it meets later.
+        let subject = self.subjects[machine].as_mut().unwrap();
+        subject.overlooked_by.retain(|it| is_unaware(it));
+        subject
+            .overlooked_by
+            .extend((0..facts.len()).filter(is_unaware).filter(has_unaware_company));
+
         let subject = self.subjects[machine].as_ref().unwrap();
         if self.orders.is_empty()
             || subject.has_lapsed
@@ -281,14 +300,9 @@ impl Model {
         }
         let is_revoked =
             subject.invitations.iter().any(|it| self.orders.contains(&Order::Invitation(*it)));
-        let is_unaware = |operator: &Facts| {
-            let company: Vec<_> = facts.iter().filter(|it| it.side == operator.side).collect();
-            match is_revoked {
-                true => !operator.joins.contains(&machine),
-                false => company.len() > 1 && company.iter().all(|it| !it.joins.contains(&machine)),
-            }
-        };
-        if facts.iter().filter(|it| it.is_operator && it.side.is_some()).any(is_unaware) {
+        if !subject.overlooked_by.is_empty()
+            || is_revoked && (0..facts.len()).any(|it| is_unaware(&it))
+        {
             self.excuse(machine, Limit::UnknownToOperator);
         }
     }
