@@ -3,7 +3,7 @@
 //!
 //! - Tables and members-only connections need a proof of the secret: [`Context::prove`].
 //! - The topic id, and a table entry by this node's own dial or by an import, need that proof too,
-//!   unless the peer has the topic id already: [`Context::admit`].
+//!   unless the peer has the topic id already: [`Context::choose`] and [`Context::admit`].
 //!
 //! A peer is not trusted merely because the configuration, mDNS, DNS or an import names it, or
 //! because it presents the network's tag, which is public. Nor is it because a gossip message names
@@ -124,9 +124,10 @@ impl Context {
         self.is_proven(peer) || is_in_topic() || is_listed()
     }
 
-    /// Decides whether `peer` may get the topic id and be listed. Requests a proof if necessary.
+    /// Decides whether `peer` may be listed by its own response. Requests a proof if necessary. A
+    /// member needs none, because its statements are valid from any carrier.
     pub(crate) async fn admit(&self, peer: PublicKey) -> Result<(), FailKind> {
-        if self.has_evidence(&peer) {
+        if self.has_evidence(&peer) || self.view.borrow().rules().is_member(peer.as_bytes()) {
             return Ok(());
         }
         self.prove(peer).await
