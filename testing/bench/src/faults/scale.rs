@@ -166,6 +166,7 @@ impl Case {
             (Self::Slow300 | Self::Slow1000, Figure::FalseEvents) => Some(0.0),
             (Self::Slow300 | Self::Slow1000, Figure::Complete) => Some(5.0),
             (Self::Slow300 | Self::Slow1000, Figure::Revocation) => Some(4.0),
+            (Self::Slow1000, Figure::RevocationExcess) => Some(30.0),
             (Self::Slow1000, Figure::CpuPerMember) => Some(0.8),
             (Self::Slow1000, Figure::BytesPerMember) => Some(1.0),
             (Self::Burst | Self::Starved, Figure::Rest) => Some(120.0),
@@ -234,12 +235,12 @@ pub(crate) fn query_rows(programs: &Path) -> Result<Vec<Row>> {
 pub(crate) fn thousand_rows(programs: &Path) -> Result<Vec<Row>> {
     use Figure::{
         Busy, BytesPerMember, Complete, CpuPerMember, Crashes, FalseEvents, Revocation,
-        RevocationBusy,
+        RevocationBusy, RevocationExcess,
     };
     #[rustfmt::skip]
     let figures = [
-        Complete, CpuPerMember, BytesPerMember, Busy, Revocation, RevocationBusy, Crashes,
-        FalseEvents,
+        Complete, CpuPerMember, BytesPerMember, Busy, Revocation, RevocationExcess, RevocationBusy,
+        Crashes, FalseEvents,
     ];
     published(Case::Slow1000, &figures, programs)
 }

@@ -34,8 +34,8 @@ const SHORT_REST_TIME: Duration = Duration::from_secs(30);
 /// The time that is counted for each of [`N_JOINS`] single joins. Origin: twice a join's duration.
 const JOIN_GAP: Duration = Duration::from_secs(4);
 const N_JOINS: usize = 5;
-/// How long the costs of a revocation count after the lists are correct. Origin: the members have
-/// then left the old network.
+/// How long the costs of a revocation count after the lists are correct. Origin: the refutations
+/// and repairs that follow it have ended by then.
 const AFTERMATH: Duration = Duration::from_secs(20);
 /// The calls of a query whose median is its time.
 const N_CALLS: usize = 15;
@@ -58,6 +58,7 @@ pub(super) enum Figure {
     Revocation,
     RevocationCpu,
     RevocationBytes,
+    RevocationExcess,
     RevocationBusy,
     Crashes,
     FalseEvents,
@@ -92,6 +93,7 @@ impl Figure {
             Self::Revocation => ("a revocation or new key, s", 1),
             Self::RevocationCpu => ("its processor time, s", 1),
             Self::RevocationBytes => ("its traffic, MB", 1),
+            Self::RevocationExcess => ("its traffic above rest, kB per member", 0),
             Self::Restart => ("all restart: complete after, s", 1),
             Self::RestartEvents => ("members reported lost meanwhile", 0),
             Self::Crashes => ("ten crashes known after, s", 1),
@@ -235,11 +237,10 @@ impl<'a> Run<'a> {
 
     /// Records how long after `since` a quiet window with correct lists begins. Returns whether one does.
     fn await_rest(&mut self, since: Instant) -> Result<bool> {
-        let most = REST_RATE * WINDOW.as_secs_f64() * self.fleet.len() as f64 / 1e6;
+        let most = REST_RATE * self.fleet.len() as f64 / 1e6;
         let took = poll(Instant::now() + LIMIT, Duration::ZERO, || {
-            let (at, before) = (since.elapsed().as_secs_f64(), megabytes()?);
-            sleep(WINDOW);
-            Ok((megabytes()? - before < most && self.fleet.are_lists_correct()).then_some(at))
+            let at = since.elapsed().as_secs_f64();
+            Ok((traffic_rate()? < most && self.fleet.are_lists_correct()).then_some(at))
         })?;
         self.outcome.insert(Figure::Rest, took);
         Ok(took.is_some())
@@ -276,6 +277,7 @@ impl<'a> Run<'a> {
 
     /// Records the time until the command has succeeded and the lists are correct, and the costs.
     fn revoke(&mut self) -> Result<()> {
+        let rate_before = traffic_rate()?;
         let (since, cpu, sent) = (Instant::now(), self.cpu(), megabytes()?);
         let result = self.fleet.revoke();
         self.await_lists(Figure::Revocation, since)?;
@@ -284,9 +286,12 @@ impl<'a> Run<'a> {
             eprintln!("after {:.1?}: {error:#}", since.elapsed());
             self.outcome.insert(Figure::Revocation, None);
         }
-        sleep(AFTERMATH);
+        sleep(AFTERMATH - WINDOW);
+        let at_rest = rate_before.min(traffic_rate()?) * since.elapsed().as_secs_f64();
+        let total = megabytes()? - sent;
         self.record(Figure::RevocationCpu, self.cpu() - cpu);
-        self.record(Figure::RevocationBytes, megabytes()? - sent);
+        self.record(Figure::RevocationBytes, total);
+        self.record(Figure::RevocationExcess, (total - at_rest) * 1000.0 / self.fleet.len() as f64);
         Ok(())
     }
 
@@ -314,6 +319,13 @@ impl<'a> Run<'a> {
         let real_time = since.elapsed().as_secs_f64() * f64::from(self.slowdown);
         Ok(100.0 * cpu / real_time / thread::available_parallelism()?.get() as f64)
     }
+}
+
+/// Returns the megabytes per second of the next [`WINDOW`].
+fn traffic_rate() -> Result<f64> {
+    let before = megabytes()?;
+    sleep(WINDOW);
+    Ok((megabytes()? - before) / WINDOW.as_secs_f64())
 }
 
 /// Returns the traffic so far.
