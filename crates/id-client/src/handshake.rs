@@ -30,7 +30,7 @@ use crate::{
 /// The prefix of the additional ALPNs that tell nodes to ignore a handshake.
 pub(crate) const MARKER_PREFIX: &[u8] = b"id/to/";
 /// The ALPN of a handshake that counts only if it arrives through a relay. It has the prefix of
-/// a join's hint, which 0.1.6 also disregards when it chooses a connection's settings.
+/// a join's hint, which every node disregards when it chooses a connection's settings.
 pub(crate) const RELAYED_ALPN: &[u8] = b"id/join/relayed";
 
 /// The time after which a dial is slow. Origin: QUIC's first retransmission, after a second, passes

@@ -97,8 +97,8 @@ impl Statement for PeerAnnouncement {
 }
 
 impl PeerAnnouncement {
-    /// Encodes the body with extension items appended to the address list. Older releases skip
-    /// them.
+    /// Encodes the body with extension items appended to the address list. A reader skips the
+    /// kinds that it does not know.
     fn encode_with(&self, items: Vec<Vec<u8>>) -> Result<Vec<u8>, SignError> {
         let out_of_bounds = |field| SignError::OutOfBounds { field };
         check_bounds(self).map_err(out_of_bounds)?;

@@ -18,8 +18,7 @@ use crate::PeerState;
 
 const TAG_PREFIX: &str = "svc.";
 /// The value of the port tag if the backend has its own address, instead of a port on the member's
-/// machine. Earlier releases cannot parse it and ignore the service, so they do not direct DNS
-/// clients to the member's address.
+/// machine. It is no number, so that no reader directs DNS clients to the member's address.
 const NO_PORT: &str = "none";
 /// Maximum length of a service's name. Origin: a DNS label has up to 63 bytes, and an SRV name
 /// needs one of them for its leading underscore.

@@ -87,8 +87,8 @@ impl Tags {
         self.0.is_empty()
     }
 
-    /// Returns whether all tags fit into an announcement, where earlier releases see them too.
-    /// Otherwise peers fetch them as a [`TagSet`](crate::TagSet).
+    /// Returns whether all tags fit into an announcement. Otherwise peers fetch them as a
+    /// [`TagSet`](crate::TagSet).
     pub fn is_inline(&self) -> bool {
         self.iter().all(is_inline_tag)
             && self.iter().map(inline_len).sum::<usize>() <= MAX_INLINE_TAGS_LEN

@@ -11,10 +11,6 @@ pub const META_ALPN: &[u8] = b"id/meta/1";
 pub const BLOBS_NO_SPACE: u32 = 4;
 
 /// A version of the RPC protocol, documented by the requests that it adds.
-///
-/// The releases at commits 9d15a8b and a7b9fe7 support versions 1 to 4, and ec6c41b versions 1 to
-/// 6. All three report the program version 0.1.0. Release 0.1.1 adds versions 7 to 10,
-/// 0.1.2 version 11, 0.1.5 versions 12 and 13, 0.1.6 version 14, and 0.1.7 version 15.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ProtocolVersion {

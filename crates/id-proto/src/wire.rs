@@ -107,7 +107,7 @@ enum Addr<'a> {
     Relay(&'a str),
     V4([u8; 4], u16),
     V6([u8; 16], u16),
-    /// Extension: the author's capability bits. Older releases skip it.
+    /// Extension: the author's capability bits.
     Capabilities(u64),
     /// Extension: some of the author's tags, as key-value pairs.
     #[serde(borrow)]
@@ -121,8 +121,7 @@ enum Addr<'a> {
     TagDigest([u8; 16]),
 }
 
-/// Number of [`Addr`] variants that are addresses. Address decoding skips the others unread, as
-/// older releases do.
+/// Number of [`Addr`] variants that are addresses. Address decoding skips the others unread.
 const N_ADDR_KINDS: usize = 3;
 /// Number of [`Addr`] variants, extensions included.
 const N_ITEM_KINDS: usize = 8;

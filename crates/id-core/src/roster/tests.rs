@@ -356,7 +356,7 @@ fn size_is_reported_from_half_of_the_limit() {
 }
 
 /// Each history has three machines with unnamed invitations that all call themselves `db`, and one
-/// invitation with that name. A release before 0.1.4 sponsors some of the joins.
+/// invitation with that name. Some sponsors do not check the name, as in stored rosters.
 #[test]
 fn name_in_a_rule_never_moves_to_a_guest() {
     for seed in 0..200 {
@@ -392,8 +392,7 @@ fn name_in_a_rule_never_moves_to_a_guest() {
     }
 }
 
-/// Earlier releases assign the name to the member that chose it, and refuse announcements in which
-/// any other node uses it.
+/// Stored rosters can have such a member.
 #[test]
 fn member_keeps_a_name_that_an_open_invitation_holds() {
     let mut roster = after(&office(), 1, &invite(50, Some("db"), None));

@@ -14,12 +14,12 @@ use crate::{
     wire,
 };
 
-/// The kind of the address-list item that holds a host. Earlier releases skip it.
+/// The kind of the address-list item that holds a host.
 const HOST_ITEM: u32 = 64;
 
 /// The right to join a roster. It contains no network secret, but its key must stay secret.
 ///
-/// Its text is a ticket of version 2, so that earlier releases hide it in their messages too.
+/// Its text is a ticket of version 2, so that messages hide it like any ticket.
 #[derive(Clone)]
 pub struct RosterInvitation {
     /// The roster, which authenticates everything that the new member receives.

@@ -32,8 +32,8 @@ impl From<PeerState> for SavedState {
 }
 
 impl SavedState {
-    /// Returns the name under which the state is stored. Earlier releases skip a name that they do
-    /// not know, and so never show an unverified peer as lost.
+    /// Returns the name under which the state is stored. A reader skips a name that it does not
+    /// know.
     pub fn name(self) -> &'static str {
         match self {
             Self::Present => PeerState::Here.as_str(),
