@@ -402,6 +402,7 @@ fn roster_gives_secrets_to_members_only() {
 #[test]
 fn member_without_its_keyring_serves_only_members_after_a_revocation() {
     let (mut founder, mut member, mut guest) = (founder(), node(2, "old"), node(9, "new"));
+    guest.configure(wanted("new", &["old"]));
     let damaged =
         |it: &Secrets| restarted(&Secrets { keyring: None, ..it.clone() }, wanted("old", &[]));
     let serves = |it: &Secrets, seed| {
