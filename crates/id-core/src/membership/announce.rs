@@ -243,6 +243,18 @@ impl Announcer {
         self.schedule.refute(self.signer.timeout, now);
     }
 
+    /// Refutes a suspicion of this node's announcement `seq`, even if a newer one is out: a peer's
+    /// rate limit may have dropped that.
+    ///
+    /// A hostile accuser names a `seq` that does not exist yet. Peers that receive the refutation
+    /// first then cannot tell that the suspicion is outdated, so it is refuted twice.
+    pub(super) fn on_suspected(&mut self, seq: u64, now: Now) {
+        if !self.has_used(seq) {
+            self.schedule.repeat_refutation(self.signer.timeout, now);
+        }
+        self.refute(now);
+    }
+
     /// Returns when [`Self::poll`] next has work to do.
     pub(super) fn next_due(&self) -> Duration {
         self.schedule.next_due()

@@ -47,6 +47,8 @@ pub(in crate::membership) struct AnnounceSchedule {
     renewal_at: Option<Duration>,
     /// When to refute a suspicion.
     refutation_at: Option<Duration>,
+    /// When to refute a suspicion a second time.
+    repetition_at: Duration,
     /// When to repeat an announcement that some peers may have dropped.
     confirmation_at: Option<Duration>,
     /// Until when all announcements are suppressed.
@@ -88,6 +90,11 @@ impl AnnounceSchedule {
         let after_gap = self.last_sent.map_or(Duration::ZERO, |last| last + gap);
         let at = now.mono.max(after_gap);
         self.refutation_at = Some(self.refutation_at.map_or(at, |wanted| wanted.min(at)));
+    }
+
+    /// Schedules a second refutation, halfway through the time that a suspect has to refute.
+    pub(in crate::membership) fn repeat_refutation(&mut self, timeout: FailureTimeout, now: Now) {
+        self.repetition_at = now.mono + timeout.refutation() / 2;
     }
 
     /// Returns whether the next announcement is a refutation.
@@ -173,7 +180,8 @@ impl AnnounceSchedule {
         let mixed = jitter::spread(seed);
         // Up to an eighth earlier, never later: peers expect it within the announced interval.
         self.regular_at = now.mono + interval - interval * (mixed >> 57) as u32 / 1024;
-        (self.wanted_at, self.refutation_at) = (None, None);
+        self.wanted_at = None;
+        self.refutation_at = Some(self.repetition_at).filter(|at| *at > now.mono);
         self.confirmation_at = self.confirmation_at.filter(|at| *at > now.mono);
         let is_expedited = self.expedited_at.take().is_some();
         if !was_sent {

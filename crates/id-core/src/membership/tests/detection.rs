@@ -358,14 +358,25 @@ fn responsive_neighbour_is_never_removed() {
 fn one_refutation_answers_many_suspicions() {
     let (mut world, mut peers) = network(9);
     world.run_for(secs(20));
-    let me = world.node.me;
+    let (me, seq) = (world.node.me, world.node.announcer.own().seq);
     let mut said = Vec::new();
     for peer in &mut peers {
-        said.extend(world.gossip(&peer.suspect_id(&world, me, u64::MAX)));
+        said.extend(world.gossip(&peer.suspect_id(&world, me, seq)));
         world.advance(millis(10));
     }
     assert_eq!(announced(&said).len(), 1);
     assert_eq!(announced(&outputs_of(world.run_for(secs(2)))).len(), 1, "for all that followed");
+}
+
+#[test]
+fn suspicion_of_a_future_announcement_is_refuted_twice() {
+    let (mut world, mut peers) = network(9);
+    world.run_for(secs(20));
+    let suspicion = peers[0].suspect_id(&world, world.node.me, u64::MAX);
+    assert_eq!(announced(&world.gossip(&suspicion)).len(), 1);
+    for expected in [0, 1, 0, 0] {
+        assert_eq!(announced(&outputs_of(world.run_for(secs(1)))).len(), expected);
+    }
 }
 
 #[test]

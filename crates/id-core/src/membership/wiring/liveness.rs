@@ -107,12 +107,11 @@ impl Membership {
         now: Now,
     ) -> Result<(), Refusal> {
         self.check_origin(tag, suspicion.claimed(), now)?;
-        let suspect = suspicion.claimed().suspect;
+        let Suspicion { suspect, suspect_seq, .. } = *suspicion.claimed();
         if suspect == self.me {
             self.budgets.verify(suspicion, Provenance::Gossip(from), &self.table, now.mono)?;
             self.out.suspicions.refuted += 1;
-            // Refute even if a newer announcement is out: a peer's rate limit may have dropped it.
-            self.announcer.refute(now);
+            self.announcer.on_suspected(suspect_seq, now);
             return Ok(());
         }
         self.judge(now, |it, cx| it.on_suspicion(suspicion, from, cx))
