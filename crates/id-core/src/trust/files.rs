@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_keyring_locks_strangers_out_only_if_the_save_of_a_revocation_was_cut_short() {
+    fn damaged_keyring_locks_members_out_only_if_the_save_of_a_revocation_was_cut_short() {
         let [before, after] = revocation();
         let mut files = Files::of(&before);
         let written =
@@ -325,7 +325,8 @@ mod tests {
             let restrictions =
                 damaged.resume(before.me(), &settings).restrictions(&[], NOW.as_secs());
             let list = restrictions.narrow(&AccessList::default(), settings.network.tag());
-            served.extend(list.admits(&id(8)).then(|| settings.network.invitation().secret));
+            assert!(!list.admits(&id(8)), "strangers wait for a keyring");
+            served.extend(list.admits(&before.me()).then(|| settings.network.invitation().secret));
         }
         served.dedup();
         assert_eq!(served, ["new"]);
