@@ -255,6 +255,13 @@ impl PeersSettings {
         })
     }
 
+    /// Returns whether a failed query can change the exit code or an address, so that a busy peer is
+    /// worth waiting for.
+    pub(crate) fn must_reach_all(&self) -> bool {
+        let OutputSettings { min_peers, needs_match, expected, .. } = &self.output;
+        self.check || self.probe || *min_peers > 0 || *needs_match || !expected.is_empty()
+    }
+
     /// Follows a change of the network's secret.
     pub(crate) fn set_network(&mut self, network: &Network) {
         self.network = network.clone();

@@ -16,6 +16,7 @@ mod session;
 pub(crate) mod snapshot;
 mod states;
 mod tags;
+mod underway;
 pub(crate) mod watch;
 
 use std::time::Duration;

@@ -15,6 +15,7 @@ mod peer;
 mod peers;
 mod report;
 mod request;
+mod silent_dials;
 mod slow_dial;
 mod state;
 #[cfg(test)]

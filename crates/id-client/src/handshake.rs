@@ -33,15 +33,15 @@ pub(crate) const MARKER_PREFIX: &[u8] = b"id/to/";
 /// a join's hint, which every node disregards when it chooses a connection's settings.
 pub(crate) const RELAYED_ALPN: &[u8] = b"id/join/relayed";
 
-/// The time after which a dial is slow. Origin: QUIC's first retransmission, after a second, passes
-/// the hubs even if they were held back, and takes a round trip.
-const SLOW: Duration = Duration::from_millis(1500);
+/// The time after which a dial is slow. Origin: a retransmission within the first second passes the
+/// hubs even if they were held back, and takes a round trip.
+pub(crate) const SLOW: Duration = Duration::from_millis(1500);
 /// The pause between two further handshakes. Origin: a guess; iroh notices a closed connection
 /// sooner.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Interval between checks that iroh still has an address for a pending handshake. Origin: QUIC
-/// retransmits its first packet after a second, so most handshakes end before the first check.
+/// retransmits its first packet within a second, so most handshakes end before the first check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Most dials whose token is refused. Origin: a guess. Each is a race between the peer's addresses,
@@ -53,19 +53,21 @@ pub fn is_dial_marker(alpn: &[u8]) -> bool {
     alpn.starts_with(MARKER_PREFIX) || alpn == RELAYED_ALPN
 }
 
-/// Dials `peer`, and runs `finish` on the handshake. A slow dial may end through the hubs, without
-/// the additional ALPNs of `options`.
+/// Dials `peer`, and runs `finish` on the handshake. After the time `slow`, the dial may end through
+/// the hubs, without the additional ALPNs of `options`.
 pub(crate) async fn handshake<T, F: Future<Output = Result<T, ConnectingError>>>(
     endpoint: &Endpoint,
     peer: &EndpointAddr,
     alpn: &[u8],
     options: &ConnectOptions,
+    slow: Duration,
     finish: impl Fn(Connecting) -> F,
 ) -> Result<Result<T, ConnectingError>, ConnectError> {
     let second = async {
-        sleep(SLOW).await;
+        sleep(slow).await;
         // Few dials get here, so the others do not reserve its memory.
-        Box::pin(through_hubs(endpoint, peer, alpn, options, &finish)).await
+        Box::pin(through_hubs(endpoint, peer, alpn, options, slow.min(CHECK_INTERVAL), &finish))
+            .await
     };
     tokio::select! {
         biased;
@@ -80,12 +82,13 @@ async fn through_hubs<T, F: Future<Output = Result<T, ConnectingError>>>(
     peer: &EndpointAddr,
     alpn: &[u8],
     options: &ConnectOptions,
+    check_interval: Duration,
     finish: impl Fn(Connecting) -> F,
 ) -> T {
     let Some(fallback) = fallback(endpoint) else { return pending().await };
     loop {
         while !fallback.may_reach(&peer.id) {
-            sleep(CHECK_INTERVAL).await;
+            sleep(check_interval).await;
         }
         // While iroh keeps to a direct path, a marked handshake would reach no hub. An ordinary one
         // tests that path instead.

@@ -37,8 +37,8 @@ use n0_future::time::timeout;
 
 pub use id_proto::hub::Login;
 
-pub(crate) use self::head_start::with_brief_head_start;
-pub(crate) use self::lookup::{fallback, name_hubs, with_hubs};
+pub(crate) use self::head_start::{BRIEF_HEAD_START, hold_hubs_for};
+pub(crate) use self::lookup::{fallback, is_logging_in, name_hubs, with_hubs};
 use self::{
     groups::{Groups, Lease},
     head_start::HeadStarts,

@@ -134,7 +134,7 @@ pub mod internals {
             Directory, MAX_KNOWN, NameError, NameMatch, Purpose, is_called, is_id, taken_name,
         },
         per_process::PerProcess,
-        quic::{for_questions, limited_transport},
+        quic::{for_questions, limited_transport, request_transport},
         start_node::StartNode,
         target::start::Need,
         wait::Wait,

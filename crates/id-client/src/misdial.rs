@@ -24,7 +24,7 @@ use iroh::{
 use crate::{
     client::TLS_ALERTS,
     clock,
-    handshake::{MARKER_PREFIX, RELAYED_ALPN, handshake},
+    handshake::{MARKER_PREFIX, RELAYED_ALPN, SLOW, handshake},
     hubs::{dialable, with_hubs},
 };
 
@@ -64,7 +64,7 @@ pub(crate) async fn dial(
     alpn: &[u8],
     options: ConnectOptions,
 ) -> Result<Connection, ConnectError> {
-    match handshake(endpoint, &peer, alpn, &options, |connecting| connecting).await? {
+    match handshake(endpoint, &peer, alpn, &options, SLOW, |connecting| connecting).await? {
         Ok(connection) => Ok(connection),
         Err(error) => redial(endpoint, peer.id, alpn, options, error).await,
     }
@@ -87,10 +87,11 @@ pub async fn connect_watched(
     alpn: &[u8],
 ) -> Result<Connection, ConnectError> {
     let (id, peer) = (peer.id, with_hubs(endpoint, dialable(endpoint, peer)));
-    let error = match handshake(endpoint, &peer, alpn, &ConnectOptions::new(), |it| it).await? {
-        Err(error) if is_tls_failure(&error) => error,
-        result => return Ok(result?),
-    };
+    let error =
+        match handshake(endpoint, &peer, alpn, &ConnectOptions::new(), SLOW, |it| it).await? {
+            Err(error) if is_tls_failure(&error) => error,
+            result => return Ok(result?),
+        };
     let dial = async {
         match dial_with_target_alpn(endpoint, id.into(), alpn, ConnectOptions::new()).await {
             Err(ConnectError::Connecting { source, .. }) if has_other_key(&source) => {
@@ -129,7 +130,7 @@ async fn dial_with_target_alpn(
     options: ConnectOptions,
 ) -> Result<Connection, ConnectError> {
     let options = options.with_additional_alpns(vec![target_alpn(&peer.id)]);
-    Ok(handshake(endpoint, &peer, alpn, &options, |it| it).await??)
+    Ok(handshake(endpoint, &peer, alpn, &options, SLOW, |it| it).await??)
 }
 
 /// Returns whether a connection attempt names a node other than `me`, or is the direct copy of one

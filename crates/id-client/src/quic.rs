@@ -1,6 +1,9 @@
 //! QUIC and TLS settings for cheap short connections. They work with any iroh endpoint.
 
-use std::sync::{Arc, LazyLock};
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use iroh::endpoint::{QuicTransportConfig, QuicTransportConfigBuilder};
 use noq_proto::congestion::CubicConfig;
@@ -22,6 +25,12 @@ const INITIAL_WINDOW: u64 = 32 * 1200;
 /// Initial packet size. Origin: every IPv6 path carries it. The connection ids that iroh endpoints
 /// exchange fit into one such packet, but not into the usual 1200 bytes.
 const INITIAL_MTU: u16 = 1232;
+
+/// The round trip that a request assumes until it has measured one. Origin: as in Chromium. QUIC
+/// then repeats a handshake after 0.3 and 0.9 s, instead of after 1 and 3 s.
+///
+/// Lasting connections keep the default, because it also sets the duration of hole punching.
+pub(crate) const INITIAL_RTT: Duration = Duration::from_millis(100);
 
 /// Send and receive window of a connection, in bytes. Origin: 5 MB/s over 100 ms; 1,000 callers
 /// that do not read then hold 0.5 GB instead of 10.
@@ -47,7 +56,12 @@ pub fn limited_transport() -> QuicTransportConfigBuilder {
 
 /// Returns transport settings for short request-response connections, for client or server.
 pub fn transport_config() -> QuicTransportConfig {
-    for_questions(limited_transport()).build()
+    request_transport().build()
+}
+
+/// Returns a builder of [`transport_config`].
+pub fn request_transport() -> QuicTransportConfigBuilder {
+    for_questions(limited_transport()).initial_rtt(INITIAL_RTT)
 }
 
 /// Returns the settings for a [`Client`](crate::Client)'s connections, on which the server may open
@@ -56,7 +70,7 @@ pub fn transport_config() -> QuicTransportConfig {
 /// The connection's window holds two responses. A client leaves a table unread while it requests
 /// tags or states, and their response could not arrive if the table filled the whole window.
 pub(crate) fn client_config() -> QuicTransportConfig {
-    for_questions(limited_transport())
+    request_transport()
         .max_concurrent_bidi_streams(0_u32.into())
         .max_concurrent_uni_streams(0_u32.into())
         .receive_window((2 * RESPONSE_WINDOW).into())

@@ -126,7 +126,7 @@ impl StartNode {
     pub(crate) async fn read(&self, scope: Scope) -> Result<PeerList, AskError> {
         let client = self.client.clone().with_timeout(DEFAULT_TIMEOUT);
         let session = client.reuse(self.connection()?);
-        let request = TableRequest { scope, baseline: None, session: Some(session.clone()) };
+        let request = TableRequest { scope, session: Some(session.clone()), ..Default::default() };
         let report = Arc::new(OnceLock::new());
         let received = report.clone();
         let pages =

@@ -32,6 +32,9 @@ pub(crate) struct Wires {
     /// How many of a hundred frames that a host sends get lost
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=100))]
     loss: u8,
+    /// Harm only the frames of this wire, counted from 1
+    #[arg(long, value_name = "N")]
+    only: Option<usize>,
     /// Decides which frames get lost; each wire has its own sequence
     #[arg(long)]
     seed: u64,
@@ -54,10 +57,10 @@ impl Wires {
         }
         let delay = Duration::from_millis(self.delay_ms);
         let workers: Vec<_> = (self.seed..)
-            .zip(ends)
-            .flat_map(|(seed, (host, bridge))| {
-                let loss = Loss::new(self.loss, seed);
-                carry(host, bridge, delay, loss)
+            .zip((1..).zip(ends))
+            .flat_map(|(seed, (n, (host, bridge)))| match self.only.is_none_or(|it| it == n) {
+                true => carry(host, bridge, delay, Loss::new(self.loss, seed)),
+                false => carry(host, bridge, Duration::ZERO, Loss::new(0, seed)),
             })
             .collect();
         println!("ready");

@@ -270,6 +270,7 @@ impl Watch<'_> {
             .seeds(self.settings.seeds.iter().cloned())
             .limits(self.settings.limits.clone())
             .max_concurrency(self.settings.max_concurrency)
+            .patient(true)
             .network(self.network.clone())
             .past(self.rounds.begin(self.started.elapsed()))
             .keep_answers(MAX_NAMED)

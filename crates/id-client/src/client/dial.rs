@@ -4,6 +4,8 @@
 //! travels in the first packet, and the response arrives after one round trip instead of two. 0-RTT
 //! data can be replayed, so only read-only requests are sent this way.
 
+use std::{pin::pin, time::Duration};
+
 use id_proto::{MembershipProof, MetaRequest, roster::RosterId, version::META_ALPN};
 use iroh::{
     Endpoint, EndpointAddr,
@@ -19,10 +21,14 @@ use super::{
 };
 use crate::{
     AskError, FailKind,
-    handshake::handshake,
-    hubs::{dialable, with_brief_head_start},
+    handshake::{SLOW, handshake},
+    hubs::{BRIEF_HEAD_START, dialable, hold_hubs_for},
     misdial,
 };
+
+/// The time after which a crawl's dial is slow. Origin: the first retransmission has then reached a
+/// nearby peer, and few round trips are longer.
+const SLOW_IN_CRAWL: Duration = Duration::from_millis(400);
 
 /// An established session, and the result of sending its first request.
 pub(super) struct Sent {
@@ -65,7 +71,7 @@ impl Client {
             return self.send_locally(socket, request).await;
         }
         let peer = dialable(self.dialler()?, peer);
-        self.send_at(peer, request).await
+        self.send_at(peer, SLOW, request).await
     }
 
     /// Like [`Self::dial_and_send`], for one of many dials. Those into the subnet of a hub try the
@@ -80,7 +86,8 @@ impl Client {
         }
         let endpoint = self.dialler()?;
         let peer = dialable(endpoint, peer);
-        with_brief_head_start(endpoint, peer, |peer| self.send_at(peer, &request)).await
+        let dial = pin!(self.send_at(peer.clone(), SLOW_IN_CRAWL, request));
+        hold_hubs_for(BRIEF_HEAD_START, endpoint, &peer, dial).await
     }
 
     async fn send_locally(
@@ -95,6 +102,7 @@ impl Client {
     async fn send_at(
         &self,
         peer: EndpointAddr,
+        slow: Duration,
         request: impl Fn(MembershipProof) -> MetaRequest,
     ) -> Result<Sent, AskError> {
         let endpoint = self.dialler()?;
@@ -115,7 +123,7 @@ impl Client {
                 })
             }
         };
-        let finished = handshake(endpoint, &peer, META_ALPN, &self.options(), finish).await;
+        let finished = handshake(endpoint, &peer, META_ALPN, &self.options(), slow, finish).await;
         let (connected, response) = match finished.map_err(|error| failure::of_connect(&error))? {
             Ok((connection, response)) => (Ok(connection), response),
             Err(error) => {

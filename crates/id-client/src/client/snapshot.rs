@@ -7,6 +7,7 @@ use std::{future::ready, sync::Arc};
 
 use futures::{
     StreamExt, TryFutureExt, TryStreamExt,
+    future::{Either, select},
     stream::{self, BoxStream},
 };
 use id_proto::{
@@ -22,6 +23,7 @@ use super::{
     response::{Pages, ResponseReader},
     session::Recv,
     states::MAX_STATES,
+    underway::until_underway,
 };
 use crate::{
     AskError, FailKind, Verdict,
@@ -53,12 +55,16 @@ pub struct TableRequest {
     pub(crate) baseline: Option<Arc<Baseline>>,
     /// A connection to use instead of dialling.
     pub(crate) session: Option<Session>,
+    /// Whether a dial may yield [`TablePart::Underway`].
+    pub(crate) reports_dial: bool,
 }
 
 /// One step of the response to a [`TableRequest`].
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum TablePart {
+    /// The dial is pending, and its packets now take all paths to the peer.
+    Underway,
     Reply(Reply),
     Held(HeldEntries),
     Report(Box<Report>),
@@ -97,6 +103,8 @@ impl Client {
     /// further parts. Unless it fails, it has a report if the request's scope asks for one and the
     /// node has the client's current secret.
     pub(crate) fn request_table(&self, peer: EndpointAddr, request: TableRequest) -> Parts {
+        let endpoint = self.endpoint().filter(|_| request.reports_dial);
+        let underway = endpoint.map(|it| until_underway(it.clone(), peer.clone()));
         let client = self.clone();
         let parts = async move {
             let sent = client.within_timeout(client.send_snapshot(peer, &request));
@@ -104,6 +112,16 @@ impl Client {
             let reached = client.reached(&session);
             let rest = client.read_table(session, response, request).try_flatten_stream();
             Ok(stream::iter(reached).map(|it| Ok(TablePart::Reply(it))).chain(rest))
+        };
+        let Some(underway) = underway else { return parts.try_flatten_stream().boxed() };
+        let parts = async move {
+            Ok(match select(Box::pin(parts), Box::pin(underway)).await {
+                Either::Left((parts, _)) => parts?.boxed(),
+                Either::Right(((), parts)) => {
+                    let first = stream::once(ready(Ok(TablePart::Underway)));
+                    first.chain(parts.try_flatten_stream()).boxed()
+                }
+            })
         };
         parts.try_flatten_stream().boxed()
     }

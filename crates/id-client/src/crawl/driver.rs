@@ -18,7 +18,7 @@ use iroh::EndpointAddr;
 
 pub use self::builder::Crawler;
 use crate::{
-    AskError,
+    AskError, FailKind,
     appraisal::Call,
     client::{
         Session,
@@ -30,7 +30,8 @@ use crate::{
         event::CrawlEvent,
         past::{Answer, Past, Use},
         report::{CrawlReport, CrawledPeer, StopReason},
-        request::{PendingRequest, Step},
+        request::{NO_CONNECTION, PendingRequest, Step},
+        silent_dials::SilentDials,
         slow_dial::SlowDialThreshold,
         state::{Ask, CrawlState},
     },
@@ -68,6 +69,9 @@ pub struct Crawl {
     /// Number of pages that are being verified or queued for it.
     n_checking: usize,
     slow_dial: SlowDialThreshold,
+    silent_dials: SilentDials,
+    /// Whether every dial gets its whole timeout.
+    is_patient: bool,
     pace: ConcurrencyController,
     /// The time of the last step of any request.
     last_step: Instant,
@@ -167,7 +171,7 @@ impl Crawl {
                 continue;
             }
             self.events.push_back(CrawlEvent::Dialing { peer: peer.id, depth });
-            self.send(peer, self.connect_timeout);
+            self.send(peer, self.connect_timeout, depth > 0 && !self.is_patient);
         }
         if !self.state.is_busy() {
             self.pace.on_queue_empty();
@@ -183,18 +187,19 @@ impl Crawl {
         let failed = self.failed.remove(&peer.id);
         let rest = failed.map_or(Duration::ZERO, |at| RETRY_DELAY.saturating_sub(at.elapsed()));
         if rest.is_zero() {
-            return self.send(peer, connect_timeout);
+            return self.send(peer, connect_timeout, false);
         }
         self.state.on_slow(peer.id);
         let step = sleep(rest).map(move |()| Step::RetryDue { peer, connect_timeout });
         self.in_flight.push(Box::pin(step));
     }
 
-    fn send(&mut self, peer: EndpointAddr, connect_timeout: Duration) {
+    fn send(&mut self, peer: EndpointAddr, connect_timeout: Duration, may_give_up: bool) {
         let wanted = TableRequest {
             scope: if self.reports.contains_key(&peer.id) { Scope::States } else { Scope::Entries },
             baseline: self.state.baseline(),
             session: self.session.take_if(|it| it.remote_id() == peer.id),
+            reports_dial: may_give_up,
         };
         let request = PendingRequest {
             peer: peer.id,
@@ -216,11 +221,14 @@ impl Crawl {
         let slow_dial_deadline = self.slow_dial_deadline();
         let may_be_idle = !self.pace.has_credit() && self.n_checking == 0;
         let idle_at = if may_be_idle { self.last_step + FAR } else { self.deadline };
+        let give_up_at = self.silent_dials.deadline(self.in_flight.len());
         tokio::select! {
             biased;
             () = sleep_until(self.deadline) => {}
             Some(step) = self.in_flight.next() => {
-                self.last_step = Instant::now();
+                if !step.is_underway() {
+                    self.last_step = Instant::now();
+                }
                 let is_long = step.is_page();
                 self.take(step);
                 // Verifying a page takes milliseconds, so let other tasks on this thread run.
@@ -230,6 +238,20 @@ impl Crawl {
             }
             () = sleep_until(slow_dial_deadline.unwrap_or(self.deadline)) => self.park_slow_dials(),
             () = sleep_until(idle_at) => self.pace.end_slow_start(),
+            () = sleep_until(give_up_at.unwrap_or(self.deadline)) => {
+                give_up_at.into_iter().for_each(|at| self.give_up(at));
+            }
+        }
+    }
+
+    /// Fails the silent dials, which are all requests in flight.
+    fn give_up(&mut self, deadline: Instant) {
+        let Some(peers) = self.silent_dials.expire(deadline, Instant::now()) else { return };
+        self.in_flight.clear();
+        self.dialling.clear();
+        for peer in peers {
+            self.pace.on_slot_freed();
+            self.recall(peer, Some(AskError::new(FailKind::Timeout, NO_CONNECTION)));
         }
     }
 
@@ -264,7 +286,7 @@ impl Crawl {
                 self.events.extend(self.state.on_done(peer, Ok(())));
             }
             Step::Recalled(peer) => self.recall(peer, None),
-            Step::RetryDue { peer, connect_timeout } => self.send(peer, connect_timeout),
+            Step::RetryDue { peer, connect_timeout } => self.send(peer, connect_timeout, false),
         }
     }
 
@@ -274,13 +296,21 @@ impl Crawl {
         reply: Option<Result<TablePart, AskError>>,
     ) {
         let from = request.peer;
-        self.dialling.remove(&(request.started, from));
+        if !matches!(reply, Some(Ok(TablePart::Underway))) {
+            self.dialling.remove(&(request.started, from));
+            self.silent_dials.remove(&from);
+        }
         match reply {
+            Some(Ok(TablePart::Underway)) => {
+                self.silent_dials.insert(from, Instant::now());
+                self.continue_request(request);
+            }
             Some(Ok(TablePart::Reply(Reply::Connected(route)))) => {
                 request.is_reached = true;
                 if request.dials {
                     self.slow_dial.record(request.started.elapsed());
                 }
+                self.silent_dials.record(request.started.elapsed().max(route.rtt));
                 self.state.on_connected(from, route);
                 self.continue_request(request);
             }
@@ -394,5 +424,5 @@ const FAR: Duration = Duration::from_millis(40);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Cap on [`Limits::connect_timeout`] for a retry, so that a peer that has just died does not delay
-/// the end of the crawl. Origin: QUIC retransmits its first packet after one second.
+/// the end of the crawl. Origin: it covers three flights of the handshake.
 const RETRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -49,8 +49,11 @@ pub struct Limits {
     pub ask_timeout: Duration,
     /// The timeout for connecting to one peer, within [`Limits::ask_timeout`]. Default: 5 s.
     ///
-    /// Origin: QUIC retransmits its first packet after one and three seconds, so two may be lost;
-    /// iroh gives up on a dead address after 30 s.
+    /// A crawl that waits for nothing else [gives up sooner](crate::Crawler::patient), unless this
+    /// is longer than the default.
+    ///
+    /// Origin: it allows for a node that is stalled for seconds; iroh gives up on a dead address
+    /// after 30 s.
     pub connect_timeout: Duration,
     /// The maximum number of edges in the report's graph. Default: 0.
     ///

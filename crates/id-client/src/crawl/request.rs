@@ -14,6 +14,9 @@ use crate::{
     verification::CheckedPage,
 };
 
+/// The message of a dial that has timed out.
+pub(super) const NO_CONNECTION: &str = "no connection in time";
+
 /// A request in flight.
 pub(super) struct PendingRequest {
     pub(super) peer: PublicKey,
@@ -43,6 +46,10 @@ pub(super) enum Step {
 }
 
 impl Step {
+    pub(super) fn is_underway(&self) -> bool {
+        matches!(self, Self::Reply { reply: Some(Ok(TablePart::Underway)), .. })
+    }
+
     pub(super) fn is_page(&self) -> bool {
         matches!(
             self,
@@ -62,7 +69,7 @@ impl PendingRequest {
         }
         let (until, why) = match self.is_reached {
             true => (self.deadline, "no response in time"),
-            false => (self.connected_by, "no connection in time"),
+            false => (self.connected_by, NO_CONNECTION),
         };
         let reply = timeout(until.saturating_duration_since(now), self.replies.next()).await;
         Step::Reply { reply: reply.unwrap_or_else(|_| timed_out(why)), request: self }

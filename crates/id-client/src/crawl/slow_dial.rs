@@ -12,7 +12,7 @@ pub(super) struct SlowDialThreshold {
 impl SlowDialThreshold {
     /// Origin: twice the time of 16 concurrent handshakes on two cores.
     const MIN: Duration = Duration::from_millis(50);
-    /// Origin: QUIC retransmits its first packet after one second.
+    /// Origin: a dial has sent its handshake three times by then.
     const MAX: Duration = Duration::from_secs(1);
     /// The value before the first sample. Origin: a round trip around the world.
     const INITIAL: Duration = Duration::from_millis(300);

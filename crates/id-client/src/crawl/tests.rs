@@ -7,6 +7,7 @@ mod order;
 mod past;
 mod retry;
 mod schedules;
+mod silence;
 mod validation;
 
 use std::{

@@ -3,7 +3,7 @@
 //! iroh sends a handshake to every address of a peer. It also keeps a path through each hub open beside
 //! the direct one, with a keep-alive every 5 s. For the links of a fleet in one subnet, that doubles the
 //! cost of a dial, and all of it passes the hub. So the hubs are held back from a dial into a subnet
-//! where handshakes are direct. If the guess is wrong, QUIC's first retransmission goes through them.
+//! where handshakes are direct. If the guess is wrong, a retransmission goes through them.
 //!
 //! Only gossip links, verification and crawls dial this way. Sessions keep a relayed path, so that they survive
 //! the loss of the direct one.
@@ -15,7 +15,6 @@ use std::{
     time::Duration,
 };
 
-use futures::future::select;
 use id_proto::{
     hub::Hub,
     iroh_base::{EndpointAddr, PublicKey},
@@ -26,14 +25,15 @@ use iroh::{
 };
 use tokio::sync::watch;
 
-use super::{Hubs, dialable, socket_of, with_hubs};
+use super::{Hubs, dialable, socket_of};
 use crate::{clock::timeout, misdial::dial};
 
-/// How long the hubs are held back. Origin: QUIC repeats its first packet after a second.
+/// How long the hubs are held back. Origin: a link repeats its first packet after a second, and a
+/// request for the second time after 0.9 s.
 const HEAD_START: Duration = Duration::from_millis(800);
 /// How long a crawl dials without the hubs. Origin: the handshakes of a crawl on a LAN take less,
-/// even on a busy machine, and each peer behind a firewall delays the crawl by this time.
-const BRIEF_HEAD_START: Duration = Duration::from_millis(250);
+/// even on a busy machine, and a request first repeats its packet after 0.3 s.
+pub(crate) const BRIEF_HEAD_START: Duration = Duration::from_millis(250);
 /// Number of direct handshakes that make up for a relayed one. Origin: a guess; sites with the same
 /// private addresses then get no head start.
 const PENALTY: u8 = 8;
@@ -124,41 +124,28 @@ pub async fn connect_direct_first(
 pub async fn with_head_start<T, E>(
     endpoint: &Endpoint,
     peer: &EndpointAddr,
+    dial: impl Future<Output = Result<T, E>> + Unpin,
+) -> Result<T, E> {
+    hold_hubs_for(HEAD_START, endpoint, peer, dial).await
+}
+
+/// Like [`with_head_start`], with a head start of `time`.
+pub(crate) async fn hold_hubs_for<T, E>(
+    time: Duration,
+    endpoint: &Endpoint,
+    peer: &EndpointAddr,
     mut dial: impl Future<Output = Result<T, E>> + Unpin,
 ) -> Result<T, E> {
     let Some(hubs) = Hubs::of(endpoint) else { return dial.await };
     let list = hubs.list();
     let hold = Hold(hubs.lock().head_starts.hold(peer, &list));
-    match timeout(HEAD_START, &mut dial).await {
+    match timeout(time, &mut dial).await {
         Ok(result) => result.inspect(|_| hold.cancel()),
         Err(_) => {
             drop(hold);
             dial.await
         }
     }
-}
-
-/// Like [`with_head_start`], for a caller that cannot wait for a retransmission. If the dial has no
-/// result soon, a second one through the hubs runs beside it.
-pub(crate) async fn with_brief_head_start<T, E, F: Future<Output = Result<T, E>>>(
-    endpoint: &Endpoint,
-    peer: EndpointAddr,
-    dial: impl Fn(EndpointAddr) -> F,
-) -> Result<T, E> {
-    let hold = Hubs::of(endpoint).and_then(|hubs| {
-        let list = hubs.list();
-        hubs.lock().head_starts.hold(&peer, &list)
-    });
-    let (hold, mut direct) = (Hold(hold), pin!(dial(peer.clone())));
-    if hold.0.is_none() {
-        return direct.await;
-    }
-    if let Ok(result) = timeout(BRIEF_HEAD_START, &mut direct).await {
-        return result.inspect(|_| hold.cancel());
-    }
-    drop(hold);
-    let relayed = pin!(dial(with_hubs(endpoint, peer)));
-    select(direct, relayed).await.factor_first().0
 }
 
 /// Releases the hubs when dropped, since other dials may wait for the same lookup.

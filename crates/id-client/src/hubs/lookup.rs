@@ -200,6 +200,15 @@ pub(crate) fn fallback(endpoint: &Endpoint) -> Option<Fallback> {
     Locator::of(endpoint)?.fallback()
 }
 
+/// Returns whether `endpoint` has hubs, and may still be waiting for the first to relay.
+pub(crate) fn is_logging_in(endpoint: &Endpoint) -> bool {
+    let Some(locator) = Locator::of(endpoint) else { return false };
+    let logins = locator.mux.map(|it| it.logins()).unwrap_or_default();
+    let has = |login| logins.iter().any(|it| it.1 == login);
+    let has_begun = !logins.is_empty() || locator.hubs.list().is_empty();
+    !has_begun || has(Login::Pending) && !has(Login::Active)
+}
+
 /// Replaces the multiplexer's URL in `paths` by the URLs of the hubs that have recently carried
 /// packets from `peer`.
 pub(crate) fn name_hubs(

@@ -28,8 +28,8 @@ const TOLERATED_LAG: Duration = Duration::from_millis(15);
 /// A join keeps its slot for this multiple of the lag in excess of `TOLERATED_LAG`. Origin: a
 /// guess; with about 100 ms of excess lag, one join a second is admitted.
 const LAG_FACTOR: u32 = 40;
-/// How long a join waits for a slot. Origin: the joiner retransmits its first packet after a
-/// second, so the decision must come earlier.
+/// How long a join waits for a slot. Origin: the joiner has then repeated its first packet at
+/// most once.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 /// The number of samples in the moving average of the lag. Origin: the load of a join lasts for
 /// seconds, and with a shorter memory the node admits the waiting joiners in bursts.

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use id_client::internals::{is_dial_marker, limited_transport};
+use id_client::internals::{is_dial_marker, request_transport};
 use id_proto::{roster::JOIN_ALPN_PREFIX, version::META_ALPN};
 use iroh::{
     Endpoint,
@@ -79,8 +79,7 @@ impl Acceptor {
             Arc::new(builder.set_transport_config(transport.build()).build())
         };
         let configs = Configs {
-            rpc: (!has_hooks)
-                .then(|| config(id_client::internals::for_questions(limited_transport()))),
+            rpc: (!has_hooks).then(|| config(request_transport())),
             others: Arc::new(transports.into_iter().map(|(alpn, it)| (alpn, config(it))).collect()),
         };
         let stop = CancellationToken::new();

@@ -20,6 +20,8 @@ pub(crate) struct Impairment {
     pub(crate) loss_percent: u8,
     /// How late the others come.
     pub(crate) delay: Duration,
+    /// The only host that is affected.
+    pub(crate) only: Option<usize>,
 }
 
 /// By which means wires can be made so.
@@ -41,7 +43,8 @@ impl Network {
             tc.args(["delay", &format!("{}ms", impairment.delay.as_millis())]);
             tc
         };
-        (1..=self.n_hosts).all(|host| succeeds(&mut netem(host)))
+        let hosts = impairment.only.map_or(1..=self.n_hosts, |host| host..=host);
+        hosts.into_iter().all(|host| succeeds(&mut netem(host)))
     }
 
     /// Takes every host's wire away, so that its two ends can be made by a program.
@@ -123,7 +126,7 @@ pub fn no_tap() -> Option<String> {
 impl Impairment {
     /// What is really done, in words.
     pub(crate) fn describe(self, means: Means) -> String {
-        let Self { loss_percent, delay } = self;
+        let Self { loss_percent, delay, .. } = self;
         match means {
             Means::Netem => format!("{loss_percent} % loss and {delay:?} delay by netem"),
             Means::Wire => format!("{loss_percent} % loss and {delay:?} delay by id-lab's wire"),

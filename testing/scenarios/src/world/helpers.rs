@@ -188,7 +188,12 @@ impl World {
 
     /// Delays packets by [`LATENCY`].
     pub(super) fn add_latency(&mut self) -> Result<()> {
-        let impairment = Impairment { loss_percent: 0, delay: LATENCY };
+        self.delay(LATENCY, None)
+    }
+
+    /// Delays the packets that all hosts send, or `only` one. Nothing may run on them yet.
+    pub(crate) fn delay(&mut self, delay: Duration, only: Option<usize>) -> Result<()> {
+        let impairment = Impairment { loss_percent: 0, delay, only };
         if self.network.impair_by_netem(impairment) {
             return Ok(());
         }
@@ -210,7 +215,7 @@ impl World {
     /// Lets packets from each of the hosts, on which nothing runs yet, get lost or come late. Returns
     /// what is really done, for kernels differ.
     pub(crate) fn impair(&mut self, loss_percent: u8, delay: Duration) -> Result<String> {
-        let impairment = Impairment { loss_percent, delay };
+        let impairment = Impairment { loss_percent, delay, only: None };
         if self.network.impair_by_netem(impairment) {
             return Ok(impairment.describe(Means::Netem));
         }
@@ -230,7 +235,7 @@ impl World {
         let (seed, ends) = (seed.to_string(), self.network.wire_ends());
         let args = ["wire", "--delay-ms", &delay, "--loss", &loss, "--seed", &seed, "--ends"];
         let mut wire = Command::new(&self.tools.lab);
-        wire.args(args).args(ends);
+        wire.args(args).args(ends).args(impairment.only.map(|host| format!("--only={host}")));
         self.help_by("wire", wire)?;
         self.network.plug_in_all()
     }

@@ -34,6 +34,7 @@ impl Search<'_> {
             .seeds(seeds.iter().cloned())
             .limits(limits(settings, first))
             .max_concurrency(settings.max_concurrency)
+            .patient(settings.must_reach_all())
             .network(settings.network.clone());
         let local = first.filter(|it| it.is_local).and_then(StartNode::session);
         // Only the table shows the node's routes. The other formats describe the crawl's own

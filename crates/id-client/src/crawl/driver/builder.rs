@@ -19,7 +19,7 @@ use crate::{
     clock::{self, Instant},
     crawl::{
         concurrency::ConcurrencyController, dialler::Dialler, event::CrawlEvent, limits::Limits,
-        past::Past, slow_dial::SlowDialThreshold, state::CrawlState,
+        past::Past, silent_dials::SilentDials, slow_dial::SlowDialThreshold, state::CrawlState,
     },
     endpoints::Endpoints,
     start_node::StartNode,
@@ -53,6 +53,7 @@ pub struct Crawler {
     past: Past,
     max_named: usize,
     max_concurrency: Option<NonZeroUsize>,
+    is_patient: bool,
 }
 
 impl Crawler {
@@ -88,6 +89,7 @@ impl Crawler {
             past: Past::default(),
             max_named: 0,
             max_concurrency: None,
+            is_patient: false,
         }
     }
 
@@ -108,6 +110,15 @@ impl Crawler {
     /// The report's limits contain the final value.
     pub fn max_concurrency(self, most: NonZeroUsize) -> Self {
         Self { max_concurrency: Some(most), ..self }
+    }
+
+    /// Sets whether every dial gets the whole [`Limits::connect_timeout`]. Default: `false`.
+    ///
+    /// A crawl that only waits for unanswered dials otherwise gives up on them after 1.2 s, or later
+    /// if other handshakes were slow. It may then fail a peer that is only busy. Seeds always get the
+    /// whole time.
+    pub fn patient(self, is_patient: bool) -> Self {
+        Self { is_patient, ..self }
     }
 
     /// Sets the network to crawl. A custom transport must supply the proof of membership itself.
@@ -222,6 +233,8 @@ impl Crawler {
             checker: Checker::new(),
             n_checking: 0,
             slow_dial: SlowDialThreshold::default(),
+            silent_dials: SilentDials::default(),
+            is_patient: self.is_patient || connect_timeout > Limits::default().connect_timeout,
             pace: ConcurrencyController::new(concurrency, most),
             last_step: Instant::now(),
             took: None,

@@ -1,6 +1,7 @@
 //! Members behind NAT reach each other through hubs, with the README's commands.
 
 pub(crate) mod costs;
+pub(crate) mod crawls;
 pub(crate) mod histories;
 pub(crate) mod lines;
 pub(crate) mod programs;
