@@ -24,6 +24,9 @@ pub(crate) const ENOUGH_NEIGHBOURS: usize = 4;
 /// The batch time grows by `SURGE.min_batch` for each multiple of this many peers. Origin: among
 /// 300 nodes, always using the minimum costs a sixth more processor time.
 const PEERS_PER_BATCH_TIME: u32 = 32;
+/// The number of peers up to which batches are brief, unless the processor is busy. Origin: an
+/// announcement then reaches all of them in four hops.
+const MAX_PEERS_FOR_BRIEF_BATCH: usize = 128;
 
 /// Returns whether `n_peers` can vanish at once without a fault of this node. A few strangers can.
 pub(crate) fn may_vanish_together(is_private: bool, n_peers: usize) -> bool {
@@ -104,7 +107,13 @@ impl Surge {
     }
 
     /// Returns the value of [`MeshPolicy::batch_time`].
-    pub(crate) fn batch_time(&self, n_peers: usize, now: Duration) -> Duration {
-        if now < self.until { batch_time(n_peers) } else { Duration::ZERO }
+    pub(crate) fn batch_time(&self, n_peers: usize, is_busy: bool, now: Duration) -> Duration {
+        if now >= self.until {
+            Duration::ZERO
+        } else if n_peers <= MAX_PEERS_FOR_BRIEF_BATCH && !is_busy {
+            SURGE.brief_batch
+        } else {
+            batch_time(n_peers)
+        }
     }
 }

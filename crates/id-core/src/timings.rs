@@ -103,8 +103,11 @@ pub(crate) const RECONNECT: ReconnectTimings = ReconnectTimings {
 /// How long announcements and syncs wait while many nodes join a [large network](super::scale).
 #[derive(Debug)]
 pub(crate) struct SurgeTimings {
-    /// The shortest batch time: how long a batch may be delayed so that it can share a packet with
-    /// other messages. Origin: it equals the default interval at which the links are polled.
+    /// The batch time in a network that can afford more packets. Origin: four hops then take about
+    /// as long as the join itself.
+    pub(crate) brief_batch: Duration,
+    /// The shortest ordinary batch time: how long a batch may be delayed so that it can share a
+    /// packet with other messages. Origin: it equals the default interval at which the links are polled.
     pub(crate) min_batch: Duration,
     /// The longest batch time. Origin: pings on a slow link are about this far apart, and a batch
     /// can be sent with one.
@@ -119,6 +122,7 @@ pub(crate) struct SurgeTimings {
 }
 
 pub(crate) const SURGE: SurgeTimings = SurgeTimings {
+    brief_batch: Duration::from_millis(100),
     min_batch: Duration::from_millis(400),
     max_batch: Duration::from_secs(2),
     join: Duration::from_secs(2),

@@ -104,7 +104,11 @@ impl Membership {
         MeshPolicy {
             is_large,
             is_resuming: self.is_resuming(),
-            batch_time: self.syncs.surge.batch_time(self.table.len(), now),
+            batch_time: self.syncs.surge.batch_time(
+                self.table.len(),
+                self.liveness.health().is_lagging(),
+                now,
+            ),
             pinned: self
                 .neighbours()
                 .iter()

@@ -125,6 +125,11 @@ impl Liveness {
         self.challenges.on_change();
     }
 
+    /// Like [`Self::on_change`], for a change that this node's first announcement waits for.
+    pub(super) fn on_urgent_change(&mut self) {
+        self.challenges.scan_at_once();
+    }
+
     /// Like [`Self::on_change`], for a change that can wait `until` a later time if no peer is in
     /// doubt. One that does not add a peer also needs that there is no suspect.
     pub(super) fn on_minor_change(&mut self, is_addition: bool, until: Duration) {

@@ -49,7 +49,10 @@ impl Membership {
             self.syncs.want_from(peer, now.mono);
         }
         self.peers.on_found(&peer, now.mono);
-        self.liveness.on_change();
+        match self.announcer.forwarder() {
+            Some(_) => self.liveness.on_urgent_change(),
+            None => self.liveness.on_change(),
+        }
         self.out.changed |= self.neighbours.insert(peer);
         self.on_sign_of_life(&peer);
     }

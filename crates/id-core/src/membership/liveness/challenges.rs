@@ -117,6 +117,11 @@ impl Challenges {
         self.scan_by(Duration::ZERO);
     }
 
+    /// Requests a scan without the usual pause after the last one.
+    pub(super) fn scan_at_once(&mut self) {
+        (self.scan_wanted, self.scan_at) = (Some(Duration::ZERO), Duration::ZERO);
+    }
+
     /// Requests a scan by `at`.
     pub(super) fn scan_by(&mut self, at: Duration) {
         self.scan_wanted = Some(self.scan_wanted.map_or(at, |wanted| wanted.min(at)));
