@@ -70,6 +70,13 @@ pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) invocation: Invocation,
 
+    #[command(flatten)]
+    pub(crate) global: GlobalArgs,
+}
+
+// A doc comment would replace the program's description.
+#[derive(Debug, Args)]
+pub(crate) struct GlobalArgs {
     /// Show more: columns of `peers`, details, logs; repeat for debug logs
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub(crate) verbose: u8,
@@ -77,11 +84,27 @@ pub(crate) struct Cli {
 
 /// Parses the command line.
 pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    if let Some(cli) = parse_query(&words) {
+        return Ok(cli);
+    }
     let define = || heed_no_empty_variable(command());
     let definition = define();
     let words = leading::move_after_subcommand(&definition, words);
     let mut matches = help::matches(definition, define, &words)?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command()))
+}
+
+/// Parses a valid call of a command that scripts repeat, without defining the other commands. That
+/// would take a sixth of its time.
+fn parse_query(words: &[OsString]) -> Option<Cli> {
+    let query = match words.get(1)?.to_str()? {
+        "peers" => PeersArgs::augment_args(clap::Command::new("peers")),
+        "status" => StatusArgs::augment_args(clap::Command::new("status")),
+        _ => return None,
+    };
+    let root = GlobalArgs::augment_args(clap::Command::new("id-cli")).subcommand(query);
+    let mut matches = heed_no_empty_variable(root).try_get_matches_from(words).ok()?;
+    Cli::from_arg_matches_mut(&mut matches).ok()
 }
 
 /// Returns the command line's definition.
@@ -116,6 +139,17 @@ pub(crate) enum Invocation {
     /// Write the manual pages of this program into a directory
     #[command(hide = true)]
     Man(ManArgs),
+}
+
+impl Invocation {
+    /// Returns whether the command queries one node at a time, and so has no use for more threads.
+    pub(crate) fn is_sequential(&self) -> bool {
+        match self {
+            Self::Command(Command::Peers(args)) => args.crawl.depth == 0 || args.is_plain_table(),
+            Self::Command(Command::Status(_)) => true,
+            _ => false,
+        }
+    }
 }
 
 /// A subcommand that is also available in the REPL.

@@ -62,7 +62,7 @@ fn parse_and_run() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Exit {
-    stderr::init_logs(cli.verbose);
+    stderr::init_logs(cli.global.verbose);
     let node_dir = variables::dir_in(variables::of_node());
     node_dir.and_then(|dir| variables::mismatch(&dir)).inspect(|it| stderr::warning(it));
     let exit = stderr::outcome(perform(cli));
@@ -71,8 +71,13 @@ fn run(cli: Cli) -> Exit {
 }
 
 fn perform(cli: Cli) -> Result<Exit> {
-    let runtime = tokio::runtime::Runtime::new().context("can't start the runtime")?;
-    let outcome = runtime.block_on(commands::run(cli.invocation, cli.verbose > 0));
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // One worker remains, which handles signals while the command blocks in a write.
+    if cli.invocation.is_sequential() && cli.global.verbose == 0 {
+        builder.worker_threads(1);
+    }
+    let runtime = builder.enable_all().build().context("can't start the runtime")?;
+    let outcome = runtime.block_on(commands::run(cli.invocation, cli.global.verbose > 0));
     // While the runtime lives, a second signal ends the wait for a slow reader.
     stderr::flush();
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);

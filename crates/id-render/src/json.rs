@@ -161,7 +161,9 @@ fn ages<'de, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Ages<'a
 
 /// Writes `value` as pretty-printed JSON that is safe to print to a terminal.
 pub fn pretty(value: &impl Serialize, out: &mut impl Write) -> io::Result<()> {
-    serde_json::to_writer_pretty(Sanitizer(&mut *out), value)?;
+    let mut buffered = io::BufWriter::new(Sanitizer(&mut *out));
+    serde_json::to_writer_pretty(&mut buffered, value)?;
+    buffered.into_inner().map_err(io::IntoInnerError::into_error)?;
     writeln!(out)
 }
 
@@ -170,7 +172,8 @@ struct Sanitizer<W>(W);
 
 impl<W: Write> Write for Sanitizer<W> {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        // The encoder splits strings only at ASCII escapes, so each piece is valid UTF-8.
+        // The encoder splits strings only at ASCII escapes, and a buffer joins only whole
+        // pieces, so each is valid UTF-8.
         let text = std::str::from_utf8(piece).map_err(io::Error::other)?;
         self.0.write_all(sanitize::json(text).as_bytes())?;
         Ok(piece.len())

@@ -6,7 +6,7 @@
 
 use std::{
     borrow::Cow,
-    collections::BTreeMap,
+    collections::{BTreeMap, HashSet},
     time::{Duration, SystemTime},
 };
 
@@ -329,9 +329,11 @@ impl Document {
     }
 
     /// Marks the peers that are not on the network's roster.
-    pub fn mark_unlisted(&mut self, is_member: impl Fn(&PublicKey) -> bool) {
+    pub fn mark_unlisted<'a>(&mut self, members: impl Iterator<Item = &'a PublicKey>) {
+        // Printing a key is much faster than parsing one, which checks that it is a curve point.
+        let members: HashSet<_> = members.map(ToString::to_string).collect();
         for peer in &mut self.peers {
-            peer.is_unlisted = peer.node_id.parse().is_ok_and(|id| !is_member(&id));
+            peer.is_unlisted = !members.contains(&peer.node_id);
         }
     }
 

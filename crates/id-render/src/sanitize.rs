@@ -21,7 +21,9 @@ pub fn text(text: &str) -> Cow<'_, str> {
 /// The encoder has already escaped C0 controls in strings; whitespace between tokens is kept.
 pub fn json(encoded: &str) -> Cow<'_, str> {
     let is_raw = |c: char| is_hostile(c) && !matches!(c, '\n' | '\r' | '\t');
-    if !encoded.contains(is_raw) {
+    // Without an early exit, the compiler tests many bytes at once.
+    let is_plain = |all, byte| all & matches!(byte, b' '..=b'~' | b'\n');
+    if encoded.bytes().fold(true, is_plain) || !encoded.contains(is_raw) {
         return Cow::Borrowed(encoded);
     }
     let mut escaped = String::with_capacity(encoded.len() + 16);

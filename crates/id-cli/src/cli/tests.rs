@@ -183,3 +183,23 @@ fn every_time_takes_seconds_and_units() {
     }
     assert!(n_flags > 20, "{n_flags}");
 }
+
+#[test]
+fn query_parses_alike_without_the_other_commands() {
+    let lines = [
+        "peers",
+        "peers -vv --json --depth 0 --tag role=db --expect a,b --data-dir here",
+        "peers --gossip --timeout 5m --no-mdns",
+        "status --json -v",
+    ];
+    let words =
+        |line: &str| ["id-cli"].into_iter().chain(line.split(' ')).map(Into::into).collect();
+    for line in lines {
+        let words: Vec<OsString> = words(line);
+        let whole = Cli::from_arg_matches(&command().get_matches_from(&words)).unwrap();
+        assert_eq!(format!("{:?}", parse_query(&words).unwrap()), format!("{whole:?}"));
+    }
+    for line in ["peers --help", "peers --rpc --gossip", "peers --nonsense", "-v peers", "ping"] {
+        assert!(parse_query(&words(line)).is_none(), "{line}");
+    }
+}

@@ -134,7 +134,7 @@ fn consult_roster(outcome: &mut Outcome, settings: &PeersSettings) {
     if let Some(roster) = roster.filter(|it| it.topic() == settings.network.topic()) {
         let now = unix_now();
         if is_table {
-            outcome.document.mark_unlisted(|id| roster.member(id, now).is_some());
+            outcome.document.mark_unlisted(roster.members(now).map(|it| it.0));
             outcome.document.mark_churn(|id, name, state| roster.churn(id, name, state));
         }
         let named =

@@ -13,6 +13,7 @@ use id_proto::{
 
 use super::{
     KEYRING, RuntimeFile, RuntimeFileError, as_created, cli_key, default_data_dir,
+    files::refuse_loose_mode,
     host::{is_elsewhere, other_host},
     is_set_up,
     keyring_file::{KeyringFile, keyring},
@@ -182,11 +183,12 @@ impl LocalNode {
     /// gone peers still carry them.
     pub fn with_saved_secrets(&self, network: Network) -> Network {
         let Some(dir) = &self.data_dir else { return network };
-        let secret = network.invitation().secret;
+        let (path, secret) = (dir.join(KEYRING), network.invitation().secret);
+        let KeyringFile { keyring, history, .. } = KeyringFile::read(&path).unwrap_or_default();
         // Ignore the keyring if the caller passed a removed secret: that caller wants to see the
         // nodes that still use it.
-        let keyring = keyring(dir).ok().flatten().filter(|it| {
-            it.topic == network.topic()
+        let keyring = keyring.filter(|it| {
+            refuse_loose_mode(&path).is_ok() && it.topic == network.topic()
                 && it
                     .secrets
                     .iter()
@@ -196,7 +198,6 @@ impl LocalNode {
         if !self.is_in(&network) {
             return network;
         }
-        let history = KeyringFile::read(&dir.join(KEYRING)).unwrap_or_default().history;
         network
             .formerly(history.into_iter().filter(|it| it.1 == SecretState::Removed).map(|it| it.0))
     }

@@ -191,7 +191,7 @@ pub(in crate::http) fn listing_of(node: &ServerState, view: &View) -> Document {
     document.choose_ips(&responder.routes.direct());
     if let Some(roster) = responder.roster() {
         let now = responder.clock.now().unix.as_secs();
-        document.mark_unlisted(|id| roster.member(id, now).is_some());
+        document.mark_unlisted(roster.members(now).map(|it| it.0));
         document.mark_churn(|id, name, state| roster.churn(id, name, state));
     }
     if let Some(doubt) = responder.doubt(view) {
