@@ -188,7 +188,8 @@ impl LocalNode {
         // Ignore the keyring if the caller passed a removed secret: that caller wants to see the
         // nodes that still use it.
         let keyring = keyring.filter(|it| {
-            refuse_loose_mode(&path).is_ok() && it.topic == network.topic()
+            refuse_loose_mode(&path).is_ok()
+                && it.topic == network.topic()
                 && it
                     .secrets
                     .iter()

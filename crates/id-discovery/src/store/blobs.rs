@@ -239,13 +239,15 @@ impl Blobs {
         response.await.unwrap_or(Err(StoreError::Failed))
     }
 
-    /// Makes an attempt, and a second one after a sweep if it lacks room.
+    /// Makes an attempt, and a second one after a sweep if removed blobs may be in its way: they take
+    /// room, count as unnamed, and cannot be stored again while they are being deleted.
     async fn with_room<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,
     {
         match attempt().await {
-            Err(StoreError::NoRoom) => {}
+            Err(StoreError::NoRoom | StoreError::TooMany) => {}
+            Err(StoreError::Refused(NameRefusal::BeingRemoved)) => {}
             outcome => return outcome,
         }
         self.sweep().await;

@@ -129,3 +129,26 @@ async fn sweep_deletes_removed_and_discarded_blobs_but_not_interrupted_ones() {
     assert_eq!(n_data_files(dir.path()), 0);
     put(&blobs, "again", 2).await.unwrap();
 }
+
+#[tokio::test]
+async fn only_waiting_uploads_exhaust_the_limit_of_unnamed_blobs() {
+    let (blobs, writer) = Blobs::open(BlobStore::Memory);
+    tokio::spawn(writer);
+    let source = MemStore::new();
+    let upload = async |n: usize| {
+        let hash = source.add_bytes(n.to_string()).await.unwrap().hash;
+        let encoded = source.export_bao(hash, ChunkRanges::all()).bao_to_vec().await.unwrap();
+        let hash = BlobHash(*hash.as_bytes());
+        blobs.receive(hash, ChunkRanges::all(), Bytes::from(encoded)).await.map(|()| hash)
+    };
+    let limit = name_index::MAX_UNNAMED;
+    // Each file replaces the last, whose blob is unnamed until the next sweep.
+    for n in 0..limit + 2 {
+        let hash = upload(n).await.unwrap();
+        blobs.put("file".parse().unwrap(), hash, None, IfTaken::Replace).await.unwrap();
+    }
+    for n in 0..limit {
+        upload(2 * limit + n).await.unwrap();
+    }
+    assert_eq!(upload(4 * limit).await, Err(StoreError::TooMany));
+}

@@ -22,7 +22,9 @@ impl Blobs {
         mut stream: impl RecvStream,
     ) -> Result<(), StoreError> {
         // Registered first, because a `Put` waits for the upload.
-        let upload = OpenStore::begin_upload(self.made().await?, hash, self.epoch).await?;
+        let begin =
+            || async { OpenStore::begin_upload(self.made().await?, hash, self.epoch).await };
+        let upload = self.with_room(begin).await?;
         let open_store = upload.open_store().clone();
         let mut header = [0; 8];
         stream.recv_exact(&mut header).await.map_err(|_| StoreError::NoBlob)?;
