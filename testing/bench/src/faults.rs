@@ -35,8 +35,8 @@ use self::{
 };
 pub(super) use self::{
     scale::{
-        Scale, forming_rows, overload_rows, query_rows, rest_rows, roster_rows, thousand_rows,
-        wide_area_rows,
+        Calls, Scale, call_rows, forming_rows, overload_rows, query_rows, rest_rows, roster_rows,
+        thousand_rows, wide_area_rows,
     },
     trial::TrialArgs,
 };

@@ -43,6 +43,8 @@ enum Command {
     Faults(faults::Faults),
     /// Hundreds of real nodes that start together or lack processor time, beside Serf; runs only if named
     Scale(faults::Scale),
+    /// The time of each command, HTTP route and DNS query, beside Serf or the bare work; runs only if named
+    Calls(faults::Calls),
     /// Traffic at rest with a DHT, with a relay, and of a node that is alone; runs only if named
     Idle(nodes::Options),
     /// Real nodes in networks of 1,000 to 50,000, at rest and under churn; runs only if named
@@ -65,6 +67,7 @@ impl Bench {
             Some(Command::Faults(faults)) => faults.run(project),
             Some(Command::Idle(options)) => options.run(project, idle::measure),
             Some(Command::Scale(scale)) => scale.run(project),
+            Some(Command::Calls(calls)) => calls.run(project),
             Some(Command::Large(large)) => large.run(project),
             Some(Command::FaultsTrial(trial)) => trial.run(),
         }

@@ -1,6 +1,7 @@
 //! `cargo xtask bench scale`: hundreds of processes that compete for the machine, beside Serf or a
 //! bare secret.
 
+mod calls;
 mod fleet;
 mod slow_clock;
 mod trial;
@@ -21,6 +22,7 @@ use id_harness::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::calls::{Calls, call_rows};
 use self::{
     fleet::Kind,
     trial::{Figure, Outcome, Trial},
@@ -65,6 +67,8 @@ enum Case {
     Wide100,
     /// A script lists 100 members, before and after one of them crashes
     Queries,
+    /// A script crawls 100 members 100 times, at a round trip of 80 ms and 1 % loss
+    WideCrawls,
     /// 150 start
     #[value(name = "form-150")]
     Form150,
@@ -90,7 +94,8 @@ impl Case {
 
     fn n_members(self) -> usize {
         match self {
-            Self::Idle | Self::Life | Self::Form100 | Self::Wide100 | Self::Queries => 100,
+            Self::Idle | Self::Life | Self::Form100 | Self::Wide100 => 100,
+            Self::Queries | Self::WideCrawls => 100,
             Self::Form150 => 150,
             Self::Burst | Self::Starved => 200,
             Self::Form300 | Self::Slow300 => 300,
@@ -170,6 +175,8 @@ impl Case {
             (Self::Slow1000, Figure::CpuPerMember) => Some(0.8),
             (Self::Slow1000, Figure::BytesPerMember) => Some(1.0),
             (Self::Burst | Self::Starved, Figure::Rest) => Some(120.0),
+            (_, Figure::FailedQueries) => Some(1.0),
+            (Self::Queries, Figure::CrawlAtCrash) => Some(1500.0),
             (_, Figure::Crashes) => Some(10.0),
             (Self::Idle, Figure::IdleCpu) => peer.map(|serf| 0.6 * serf),
             _ => None,
@@ -200,7 +207,8 @@ impl Scale {
             .filter(|it| self.only.is_empty() && *it != Case::Slow1000 || self.only.contains(it))
         {
             // Go reads its clocks without the C library, so Serf's cannot be slowed.
-            let has_serf = serf.is_some() && !self.no_serf && case.slowdown() == 1;
+            let has_serf =
+                serf.is_some() && !self.no_serf && case.slowdown() == 1 && case != Case::WideCrawls;
             let has_peer = case.peer() != Kind::Serf || has_serf;
             let n_of_peer = if has_peer { self.runs } else { 0 };
             let (ours, theirs) = case.alternate(self.runs, n_of_peer, &programs)?;

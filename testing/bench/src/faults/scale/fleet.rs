@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs,
     io::{BufRead, BufReader},
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     ops::Range,
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -51,10 +51,26 @@ pub(super) enum Kind {
     Serf,
 }
 
+/// What distinguishes the members of a benchmark.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Options {
+    /// The address at which members talk to each other.
+    pub(super) ip: Ipv4Addr,
+    /// Returns further flags for a member.
+    pub(super) flags: fn(Kind, usize) -> String,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { ip: Ipv4Addr::LOCALHOST, flags: |_, _| String::new() }
+    }
+}
+
 pub(super) struct Fleet<'a> {
     kind: Kind,
     programs: &'a Path,
     scratch: &'a Path,
+    options: Options,
     journal: Journal,
     members: BTreeMap<usize, Process>,
     /// The revoked members, which keep running.
@@ -65,11 +81,26 @@ pub(super) struct Fleet<'a> {
 
 impl<'a> Fleet<'a> {
     /// Starts the first member.
-    pub(super) fn found(kind: Kind, programs: &'a Path, scratch: &'a Path) -> Result<Self> {
+    pub(super) fn found(
+        kind: Kind,
+        programs: &'a Path,
+        scratch: &'a Path,
+        options: Options,
+    ) -> Result<Self> {
         capture(Command::new("ip").args(["link", "set", "lo", "up"]))?;
+        if !options.ip.is_loopback() {
+            capture(Command::new("ip").args([
+                "addr",
+                "add",
+                &format!("{}/24", options.ip),
+                "dev",
+                "lo",
+            ]))?;
+        }
         let (members, revoked, removed_at) = Default::default();
         let journal = Journal::new();
-        let mut fleet = Self { kind, programs, scratch, journal, members, revoked, removed_at };
+        let mut fleet =
+            Self { kind, programs, scratch, options, journal, members, revoked, removed_at };
         fleet.start(0, "init scale")?;
         if kind == Kind::Roster {
             let invite = || Ok(fleet.invite("--reusable", REUSABLE).ok());
@@ -175,6 +206,13 @@ impl<'a> Fleet<'a> {
         Ok(took)
     }
 
+    /// Crawls, and returns the number of members that have not responded.
+    pub(super) fn n_unanswered(&self) -> Result<usize> {
+        let crawl: Value = serde_json::from_str(&capture(&mut self.cli(1, "peers --json"))?)?;
+        let peers = crawl["peers"].as_array().context("the crawl has no peers")?;
+        Ok(self.len() - peers.iter().filter(|it| it["status"] == "answered").count())
+    }
+
     fn victims(&self, n: usize) -> Vec<usize> {
         let candidates = self.members.keys().copied().filter(|it| *it > 1 && !is_observed(*it));
         candidates.step_by(self.len() / (n + 2)).take(n).collect()
@@ -192,8 +230,18 @@ impl<'a> Fleet<'a> {
         cli
     }
 
+    /// Returns a shell on the founder's machine, which runs `line`.
+    pub(super) fn shell(&self, line: &str) -> Command {
+        let mut shell = self.command("sh".into());
+        let path = format!("{}:{}", self.programs.display(), env::var("PATH").unwrap_or_default());
+        shell.env("PATH", path).env("ID_DATA_DIR", "n0");
+        shell.env("SERF_RPC_ADDR", server(0).to_string()).args(["-c", line]);
+        shell
+    }
+
     /// Starts a member. With a roster, `enrolment` is its command; the others use the first one's address.
     fn start(&mut self, member: usize, enrolment: &str) -> Result<()> {
+        let addr = |port| SocketAddr::from((self.options.ip, port as u16));
         let (seed, bind, server) =
             (addr(PEER_PORTS.start), addr(PEER_PORTS.start + member), server(member));
         let node = format!(
@@ -216,6 +264,7 @@ impl<'a> Fleet<'a> {
             if self.kind == Kind::Serf { "serf".into() } else { self.programs.join("id-node") };
         let mut command = self.command(program);
         command.args(args.split_whitespace()).stderr(Stdio::null());
+        command.args((self.options.flags)(self.kind, member).split_whitespace());
         command.stdout(if is_observed(member) { Stdio::piped() } else { Stdio::null() });
         let mut process = Process::spawn(&mut command)?;
         if let Some(stdout) = process.take_stdout() {
@@ -266,12 +315,8 @@ impl<'a> Fleet<'a> {
     }
 }
 
-fn addr(port: usize) -> SocketAddr {
-    ([127, 0, 0, 1], port as u16).into()
-}
-
-fn server(member: usize) -> SocketAddr {
-    addr(PEER_PORTS.end + member)
+pub(super) fn server(member: usize) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, (PEER_PORTS.end + member) as u16).into()
 }
 
 fn is_observed(member: usize) -> bool {

@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Case,
-    fleet::{Fleet, Kind, Query},
+    fleet::{Fleet, Kind, Options, Query},
     slow_clock, wide_area,
 };
 
-const START_GAP: Duration = Duration::from_millis(100);
+pub(super) const START_GAP: Duration = Duration::from_millis(100);
 /// The timeout of each phase.
 pub(super) const LIMIT: Duration = Duration::from_secs(240);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A network is at rest if its members send fewer bytes per second than this, over [`WINDOW`].
 const REST_RATE: f64 = 1000.0;
 const WINDOW: Duration = Duration::from_secs(5);
@@ -30,13 +30,15 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// then verified eight peers.
 const REST_TIME: Duration = Duration::from_secs(300);
 /// The same for a young network. Origin: the interval of announcements.
-const SHORT_REST_TIME: Duration = Duration::from_secs(30);
+pub(super) const SHORT_REST_TIME: Duration = Duration::from_secs(30);
 /// The time that is counted for each of [`N_JOINS`] single joins. Origin: twice a join's duration.
 const JOIN_GAP: Duration = Duration::from_secs(4);
 const N_JOINS: usize = 5;
 /// How long the costs of a revocation count after the lists are correct. Origin: the refutations
 /// and repairs that follow it have ended by then.
 const AFTERMATH: Duration = Duration::from_secs(20);
+/// The crawls whose failed queries are counted.
+const N_CRAWLS: usize = 100;
 /// The calls of a query whose median is its time.
 const N_CALLS: usize = 15;
 
@@ -70,6 +72,7 @@ pub(super) enum Figure {
     ListAtCrash,
     CrawlAtCrash,
     CrawlBesideLost,
+    FailedQueries,
 }
 
 impl Figure {
@@ -104,6 +107,7 @@ impl Figure {
             Self::ListAtCrash => ("the list just after a crash, ms", 0),
             Self::CrawlAtCrash => ("a crawl just after a crash, ms", 0),
             Self::CrawlBesideLost => ("a crawl once the member is lost, ms", 0),
+            Self::FailedQueries => ("live members that a crawl fails", 0),
         }
     }
 }
@@ -122,13 +126,14 @@ pub(super) struct Trial {
 impl Trial {
     pub(super) fn run(&self) -> Result<Outcome> {
         slow_clock::enter(self.case.slowdown(), &self.scratch)?;
-        if self.case == Case::Wide100 {
-            wide_area::install()?;
+        let is_wide = matches!(self.case, Case::Wide100 | Case::WideCrawls);
+        if is_wide {
+            wide_area::install(self.case == Case::WideCrawls)?;
         }
-        let fleet = Fleet::found(self.kind, &self.programs, &self.scratch)?;
+        let fleet = Fleet::found(self.kind, &self.programs, &self.scratch, Options::default())?;
         let mut run = Run { fleet, slowdown: self.case.slowdown(), outcome: Outcome::new() };
         run.play(self.case, self.kind)?;
-        if self.case == Case::Wide100 {
+        if is_wide {
             ensure!(received(wide_area::DEVICE)? > 0.0, "the members have bypassed the delay");
         }
         let has_restarted = run.outcome.contains_key(&Figure::Restart);
@@ -173,6 +178,7 @@ impl<'a> Run<'a> {
                 self.revoke().and_then(|()| self.crash())
             }
             Case::Queries => self.query(since, kind),
+            Case::WideCrawls => self.crawl_often(),
             Case::Form300 | Case::Slow300 | Case::Slow1000 => {
                 self.revoke().and_then(|()| self.crash())
             }
@@ -212,6 +218,13 @@ impl<'a> Run<'a> {
             self.time(Figure::CrawlBesideLost, Query::Crawl, N_CALLS)?;
         }
         Ok(())
+    }
+
+    /// Records the failed queries of many crawls, and the median time of further ones.
+    fn crawl_often(&mut self) -> Result<()> {
+        let n_failed = (0..N_CRAWLS).map(|_| self.fleet.n_unanswered()).sum::<Result<usize>>()?;
+        self.record(Figure::FailedQueries, n_failed as f64);
+        self.time(Figure::Crawl, Query::Crawl, N_CALLS)
     }
 
     /// Records the median time of `n` calls.

@@ -17,8 +17,9 @@ const DELAY: Duration = Duration::from_millis(40);
 /// The share of packets that is lost in each direction.
 const LOSS_PERCENT: u8 = 1;
 
-/// Routes the packets between members through a delay queue. Local clients and observers bypass it.
-pub(super) fn install() -> Result<()> {
+/// Routes the packets between members through a delay queue. Observers bypass it, and so do clients
+/// unless it `delays_clients`.
+pub(super) fn install(delays_clients: bool) -> Result<()> {
     queue::spawn(DEVICE, |_| DELAY)?;
     // The kernel must accept packets from and to 127.0.0.1 on another interface than loopback.
     for (key, value) in [("route_localnet", "1"), ("accept_local", "1"), ("rp_filter", "0")] {
@@ -27,12 +28,14 @@ pub(super) fn install() -> Result<()> {
         }
     }
     let ports = format!("{}-{}", PEER_PORTS.start, PEER_PORTS.end - 1);
+    let others = if delays_clients { "1-65534" } else { &ports };
     // The rule for local addresses moves behind ours.
     ip(&format!(
         "link set lo up\n\
          link set {DEVICE} txqueuelen 30000 up\n\
          route add default dev {DEVICE} src 127.0.0.1 table 7\n\
-         rule add pref 1 iif lo ipproto udp sport {ports} dport {ports} table 7\n\
+         rule add pref 1 iif lo ipproto udp sport {ports} dport {others} table 7\n\
+         rule add pref 1 iif lo ipproto udp sport {others} dport {ports} table 7\n\
          rule add pref 1 iif lo ipproto tcp sport {ports} table 7\n\
          rule add pref 1 iif lo ipproto tcp dport {ports} table 7\n\
          rule add pref 2 table local\n\
