@@ -101,6 +101,10 @@ fn admit(
             Message::Routes((it, pages).into())
         }
         MetaRequest::ListAllPeers(it) if is_owner => Message::ListAllPeers((it, pages).into()),
+        // The client needs this proof for entries under a secret that it has never known.
+        MetaRequest::Authenticate(it) if is_owner => {
+            Message::Authenticate((it, single(pages)).into())
+        }
         MetaRequest::Introducers(it) if is_owner => {
             Message::Introducers((it, single(pages)).into())
         }

@@ -103,6 +103,7 @@ async fn owner_reads_without_an_endpoint_and_gets_no_rights() {
     let session = start.session().unwrap();
     assert!(session.status().await.unwrap().channels.iter().any(|it| it.0 == "access"));
     session.introducers().await.unwrap();
+    owner.authenticate(node.addr()).await.unwrap();
     assert_cannot_act(session, &node).await;
 
     let other = Network::derive("office", "another-secret-altogether").unwrap();
