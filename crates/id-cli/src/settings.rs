@@ -255,11 +255,12 @@ impl PeersSettings {
         })
     }
 
-    /// Returns whether a failed query can change the exit code or an address, so that a busy peer is
-    /// worth waiting for.
+    /// Returns whether a failed query can change the exit code, an address or the selected peers, so
+    /// that a busy peer is worth waiting for.
     pub(crate) fn must_reach_all(&self) -> bool {
-        let OutputSettings { min_peers, needs_match, expected, .. } = &self.output;
-        self.check || self.probe || *min_peers > 0 || *needs_match || !expected.is_empty()
+        let OutputSettings { min_peers, only, expected, .. } = &self.output;
+        let has_condition = *min_peers > 0 || !expected.is_empty() || !only.status.is_empty();
+        self.check || self.probe || has_condition
     }
 
     /// Follows a change of the network's secret.

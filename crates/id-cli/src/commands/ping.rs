@@ -30,8 +30,7 @@ use crate::{
 /// Delay before retrying a ping that the node's rate limit has refused. Origin: the node allows
 /// five pings a second.
 pub(super) const BUSY_DELAY: Duration = Duration::from_millis(200);
-/// Timeout for dialling this machine's node. Origin: QUIC retransmits after one second, so this
-/// allows for one lost packet.
+/// Timeout for dialling this machine's node. Origin: it allows for two lost packets.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The route of a ping, and the time from the dial to the response.

@@ -48,8 +48,13 @@ fn count_misses(world: &World, path: &str) -> Result<Finding> {
 pub(crate) fn silent(world: &mut World) -> Result<Finding> {
     form(world, &[])?;
     let subject = name(SUBJECT);
-    for options in [&["--expect", &subject][..], &["--probe"], &["--check"], &["--min-peers", "3"]]
-    {
+    for options in [
+        &["--expect", &subject][..],
+        &["--probe"],
+        &["--check"],
+        &["--min-peers", "3"],
+        &["--status", "answered"],
+    ] {
         world.signal(SUBJECT, Signal::SIGSTOP)?;
         let pid = world.pid(SUBJECT)?;
         let waker = thread::spawn(move || {
