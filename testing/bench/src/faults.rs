@@ -35,7 +35,7 @@ use self::{
 };
 pub(super) use self::{
     scale::{
-        Calls, Scale, call_rows, forming_rows, overload_rows, query_rows, rest_rows, roster_rows,
+        Calls, Scale, forming_rows, overload_rows, query_rows, rest_rows, roster_rows,
         thousand_rows, wide_area_rows,
     },
     trial::TrialArgs,

@@ -20,9 +20,8 @@ const DOCUMENT: &str = "docs/internals/benchmarks.md";
 /// How often a scenario with a single time runs. Origin: the fewest runs that have a median.
 const N_RUNS: usize = 3;
 /// The name and the header of each table.
-const TABLES: [(&str, [&str; 3]); 15] = [
+const TABLES: [(&str, [&str; 3]); 14] = [
     ("queries", ["figure", "id", "Serf"]),
-    ("calls", ["call", "id, ms", "rival or bare work, ms"]),
     ("forming", ["figure", "id", "Serf"]),
     ("wide", ["figure", "id", "Serf"]),
     ("thousand", ["figure", "id", ""]),
@@ -89,7 +88,6 @@ fn measure(
     };
     let parts = match table {
         "queries" => vec![faults::query_rows(dir)?],
-        "calls" => vec![faults::call_rows(dir)?],
         "forming" => vec![faults::forming_rows(dir)?],
         "wide" => vec![faults::wide_area_rows(dir)?],
         "thousand" => vec![faults::thousand_rows(dir)?],

@@ -22,7 +22,7 @@ use id_harness::{
 };
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::calls::{Calls, call_rows};
+pub(crate) use self::calls::Calls;
 use self::{
     fleet::Kind,
     trial::{Figure, Outcome, Trial},

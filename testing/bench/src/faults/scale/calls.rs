@@ -112,7 +112,7 @@ impl Calls {
 }
 
 /// Returns a row for each call: its times in ms on both inputs, and those of its rival.
-pub(crate) fn call_rows(programs: &Path) -> Result<Vec<Row>> {
+fn call_rows(programs: &Path) -> Result<Vec<Row>> {
     let mut results = Vec::new();
     for scale in SCALES {
         let mut times = Times::default();
