@@ -111,7 +111,7 @@ impl Calls {
     }
 }
 
-/// Returns a row for each call: its times in ms on both inputs, and those of its rival.
+/// Returns a row for each call, with id's and the rival's times in ms on both inputs.
 fn call_rows(programs: &Path) -> Result<Vec<Row>> {
     let mut results = Vec::new();
     for scale in SCALES {
